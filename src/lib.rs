@@ -67,6 +67,7 @@ pub use holdfast_gate as gate;
 pub use holdfast_slave as slave;
 
 pub use holdfast_query as query;
+pub use holdfast_reports as reports;
 
 // Who does what, and how operators see it.
 pub use holdfast_master as master;

@@ -36,9 +36,9 @@ pub struct TokenArgs {
     #[arg(long = "scope", value_name = "SCOPE", default_value = "query", value_delimiter = ' ', value_parser = scope)]
     scopes: Vec<TokenScope>,
     /// It may read only what this role of [http.roles] lists.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["dashboards", "metrics", "views"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["dashboards", "metrics", "views", "measures", "columns"])]
     role: Option<String>,
-    /// It may read only the dashboards, metrics and views that are named. Repeat it for several.
+    /// It may read only the dashboards, metrics, views and measures that are named. Repeat it for several.
     #[arg(long = "dashboard", value_name = "NAME")]
     dashboards: Option<Vec<String>>,
     /// As --dashboard, for a metric.
@@ -47,6 +47,12 @@ pub struct TokenArgs {
     /// As --dashboard, for a view. It needs no scope rows.
     #[arg(long = "view", value_name = "NAME")]
     views: Option<Vec<String>>,
+    /// As --dashboard, for a measure that it may ask for by a request.
+    #[arg(long = "measure", value_name = "NAME")]
+    measures: Option<Vec<String>>,
+    /// A column by which it may group and filter those measures.
+    #[arg(long = "column", value_name = "NAME")]
+    columns: Option<Vec<String>>,
     /// It expires after this time.
     #[arg(long, default_value = "1h", value_name = "DURATION")]
     expires_in: Millis,
@@ -105,6 +111,8 @@ impl TokenArgs {
             dashboards: self.dashboards.clone(),
             metrics: self.metrics.clone(),
             views: self.views.clone(),
+            measures: self.measures.clone(),
+            columns: self.columns.clone(),
         };
         let list = list.if_any();
         let name = |scope: &TokenScope| match scope {

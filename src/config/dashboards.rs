@@ -3,8 +3,8 @@
 //! Invariant: a mistake is shown at its key in the file.
 
 use holdfast_model::catalog::Catalog;
-use holdfast_query::dashboards::definition;
 use holdfast_query::measures::Measures;
+use holdfast_reports::definition;
 
 use super::Mistake;
 use super::error::{Path, PathStep};

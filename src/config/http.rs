@@ -144,18 +144,33 @@ pub struct TokenSettings {
     pub metrics: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub views: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub measures: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub columns: Option<Vec<String>>,
 }
 
 impl TokenSettings {
     pub fn of_admin(name: String, token: Secret) -> Self {
         let scopes = vec![TokenScope::Admin];
-        Self { name, token, scopes, key: None, role: None, dashboards: None, metrics: None, views: None }
+        Self {
+            name,
+            token,
+            scopes,
+            key: None,
+            role: None,
+            dashboards: None,
+            metrics: None,
+            views: None,
+            measures: None,
+            columns: None,
+        }
     }
 
     /// `None`: it may read all that its scopes allow.
     pub fn list(&self, roles: &TokenRoles) -> Result<Option<Arc<ReadList>>, String> {
-        let Self { role, dashboards, metrics, views, .. } = self.clone();
-        let claim = ListClaim { role, dashboards, metrics, views }.if_any();
+        let Self { role, dashboards, metrics, views, measures, columns, .. } = self.clone();
+        let claim = ListClaim { role, dashboards, metrics, views, measures, columns }.if_any();
         claim.map(|claim| claim.resolve(&self.scopes, roles)).transpose()
     }
 }

@@ -30,7 +30,7 @@ pub struct TileConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub series: Option<String>,
+    pub series: Option<MeasureNames>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breakdown: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -40,6 +40,11 @@ pub struct TileConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cohorts: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<Vec<String>>,
+    /// A heading for the tiles that follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub section: Option<Label>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
@@ -47,8 +52,54 @@ pub struct TileConfig {
     pub columns: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u16>,
+    /// A measure or a column, with `-` before it for the largest first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<String>,
+    /// Its own, such as `this_month`, whatever the dashboard shows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub span: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub goal: Option<Goal>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub title: Option<Label>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a measure's name, or a list of them")]
+pub enum MeasureNames {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// What a figure should reach in its span.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a number, or a measure's name")]
+pub enum Goal {
+    Amount(serde_json::Number),
+    Measure(String),
+}
+
+impl MeasureNames {
+    pub fn all(&self) -> &[String] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::Several(names) => names,
+        }
+    }
+}
+
+impl TileConfig {
+    /// `has_time`: has the table or view of this name?
+    pub fn needs_version_6(&self, has_time: impl Fn(&str) -> bool) -> bool {
+        let has_lines = |series: &MeasureNames| matches!(series, MeasureNames::Several(_)) || self.by.is_some();
+        self.series.as_ref().is_some_and(has_lines)
+            || self.rows.as_deref().is_some_and(|name| !has_time(name))
+            || self.table.is_some()
+            || self.section.is_some()
+            || self.order.is_some()
+            || self.span.is_some()
+            || self.goal.is_some()
+    }
 }
 
 /// `[money]`, `[measure]`, `[dimension]` and all `[[dashboard]]`s.

@@ -291,9 +291,12 @@ pub fn captured_sources(text: &str) -> Option<Vec<Arc<str>>> {
 
 /// Has this `DefinitionSet` as JSON anything that nodes of cluster version 5 cannot read?
 pub fn needs_version_6(text: &str) -> bool {
-    let names_a_kind = |measure: &MeasureConfig| measure.from.as_ref().is_some_and(|from| from.contains('.'));
-    serde_json::from_str::<DefinitionSet>(text)
-        .is_ok_and(|set| !set.money.minor_units.is_empty() || set.measures.values().any(names_a_kind))
+    let Ok(set) = serde_json::from_str::<DefinitionSet>(text) else { return false };
+    let has_time = |name: &str| !set.tables.iter().any(|it| it.time.is_none() && it.name.eq_ignore_ascii_case(name));
+    let is_new = |measure: &MeasureConfig| measure.needs_version_6() || !measure.from.as_deref().is_none_or(has_time);
+    !set.money.minor_units.is_empty()
+        || set.measures.values().any(is_new)
+        || set.dashboards.iter().flat_map(|it| &it.tiles).any(|tile| tile.needs_version_6(has_time))
 }
 
 /// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts, views or dashboards.

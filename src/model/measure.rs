@@ -5,8 +5,25 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use sqlparser::tokenizer::Token;
 
+use super::expr::tokenize;
 use super::label::Label;
+
+/// Those that nodes of cluster version 5 do not know in a measure.
+const FUNCTIONS_OF_VERSION_6: [&str; 11] = [
+    "balance",
+    "current",
+    "latest",
+    "median",
+    "new",
+    "open",
+    "percentile_cont",
+    "percentile_disc",
+    "returning",
+    "rolling",
+    "running",
+];
 
 /// A number that can be computed for any span and group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +53,18 @@ pub struct MeasureConfig {
     /// The amounts of `from` are all in this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub currency: Option<String>,
+}
+
+impl MeasureConfig {
+    pub fn needs_version_6(&self) -> bool {
+        let tokens = tokenize(&self.value).unwrap_or_default().into_iter().map(|it| it.token);
+        let tokens: Vec<_> = tokens.filter(|token| !matches!(token, Token::Whitespace(_))).collect();
+        let is_new_call = |pair: &[Token]| {
+            matches!(pair, [Token::Word(word), Token::LParen]
+            if FUNCTIONS_OF_VERSION_6.iter().any(|name| name.eq_ignore_ascii_case(&word.value)))
+        };
+        self.from.as_ref().is_some_and(|from| from.contains('.')) || tokens.windows(2).any(is_new_call)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,6 @@ pub mod asked_days;
 pub mod caller_view;
 pub mod consistency;
 pub mod coverage;
-pub mod dashboards;
 pub mod engine;
 pub mod failure_reason;
 pub mod formula;

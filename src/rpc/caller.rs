@@ -40,6 +40,10 @@ pub struct ReadList {
     pub dashboards: Vec<String>,
     pub metrics: Vec<String>,
     pub views: Vec<String>,
+    /// For requests, and not for SQL.
+    pub measures: Vec<String>,
+    /// By which those measures may be grouped and filtered.
+    pub columns: Vec<String>,
 }
 
 /// Follows no pointer for a single merchant: with many of them, each is a cache miss in every query.
@@ -126,6 +130,14 @@ impl Caller {
     /// By its list alone. Its keys and scopes may still keep it out.
     pub fn may_read_view(&self, name: &str) -> bool {
         self.list.as_ref().is_none_or(|list| is_among(name, &list.views))
+    }
+
+    pub fn lists_measure(&self, name: &str) -> bool {
+        self.list.as_ref().is_some_and(|list| is_among(name, &list.measures))
+    }
+
+    pub fn lists_column(&self, name: &str) -> bool {
+        self.list.as_ref().is_some_and(|list| is_among(name, &list.columns))
     }
 
     /// For the queries of a dashboard that it may read. The operator has chosen what they show, so only its keys restrict them.

@@ -15,7 +15,10 @@ pub type TokenRoles = BTreeMap<String, ReadList>;
 
 /// What a token says about its list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with role, or with dashboards, metrics and views")]
+#[serde(
+    deny_unknown_fields,
+    expecting = "an object with role, or with dashboards, metrics, views, measures and columns"
+)]
 pub struct ListClaim {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
@@ -25,6 +28,10 @@ pub struct ListClaim {
     pub metrics: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub views: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub measures: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub columns: Option<Vec<String>>,
 }
 
 impl ListClaim {
@@ -40,10 +47,13 @@ impl ListClaim {
                 "it has a role or a list of what it may read, which only the scopes query and rows support".into()
             );
         }
-        let Self { role, dashboards, metrics, views } = self.clone();
+        let Self { role, dashboards, metrics, views, measures, columns } = self.clone();
         let list = match role {
-            Some(_) if dashboards.is_some() || metrics.is_some() || views.is_some() => {
-                return Err("it has a role beside dashboards, metrics or views; give one or the other".into());
+            Some(_) if [&dashboards, &metrics, &views, &measures, &columns].iter().any(|it| it.is_some()) => {
+                return Err(
+                    "it has a role beside dashboards, metrics, views, measures or columns; give one or the other"
+                        .into(),
+                );
             }
             Some(role) => {
                 roles.get(&role).cloned().ok_or_else(|| format!("its role '{role}' is not among [http.roles]"))?
@@ -52,6 +62,8 @@ impl ListClaim {
                 dashboards: dashboards.unwrap_or_default(),
                 metrics: metrics.unwrap_or_default(),
                 views: views.unwrap_or_default(),
+                measures: measures.unwrap_or_default(),
+                columns: columns.unwrap_or_default(),
             },
         };
         Ok(Arc::new(list))

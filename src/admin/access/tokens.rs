@@ -102,7 +102,9 @@ impl Access {
             fault => Unauthenticated::Signed(fault),
         })?;
         let keys = grant.caller.only.as_ref().map_or(0, |only| only.keys().len());
-        let names = grant.caller.list.as_ref().map_or(0, |it| it.dashboards.len() + it.metrics.len() + it.views.len());
+        let names = grant.caller.list.as_ref().map_or(0, |it| {
+            [&it.dashboards, &it.metrics, &it.views, &it.measures, &it.columns].map(Vec::len).iter().sum()
+        });
         self.verified.insert(digest, grant.clone(), GRANT_BYTES + token.len() + (keys + names) * ENTRY_BYTES);
         Ok(grant)
     }

@@ -8,12 +8,14 @@ use holdfast_model::schema::is_hidden_field;
 use holdfast_model::view::View;
 
 use super::Measures;
-use super::select::{literal, quoted};
 use super::source::MeasureSource;
 use crate::relational::view_schema;
+use crate::sql::builder::{SqlSelect, SqlTable, SqlType, boolean, call, column, text};
 
 /// The column that a converting view adds.
-pub const RATE: &str = "\"exchange rate\"";
+pub const RATE: &str = "exchange rate";
+/// One row for each currency, and day. Built queries may join it for any caller.
+pub const RATES_VIEW: &str = "exchange rates";
 /// A day without a rate, as on a weekend, takes the last one of so many days before it.
 const MOST_DAYS_OLD: usize = 7;
 
@@ -68,11 +70,12 @@ impl ExchangeRates {
     }
 
     fn view(&self, source: &MeasureSource, table: &str, column: &str) -> View {
-        let (column, own) = (quoted(column), literal(&self.currency));
-        let day =
-            if self.is_by_day { format!(" and r.rate_day = date(s.{})", quoted(&source.time)) } else { String::new() };
+        let column = quoted(column);
+        let own = format!("'{}'", self.currency.replace('\'', "''"));
+        let time = source.time.as_deref().map_or_else(|| "now()".to_owned(), |time| format!("s.{}", quoted(time)));
+        let day = if self.is_by_day { format!(" and r.rate_day = date({time})") } else { String::new() };
         let sql = format!(
-            "select s.*, case when cast(s.{column} as text) = {own} then 1 else r.rate end as {RATE} \
+            "select s.*, case when cast(s.{column} as text) = {own} then 1 else r.rate end as \"{RATE}\" \
              from {} s left join ({}) r on r.currency = s.{column}{day}",
             quoted(table),
             self.sql
@@ -80,6 +83,27 @@ impl ExchangeRates {
         let (name, converts) = (view_name(source, table), Some(table.to_owned()));
         View { name, sql, owner: source.owner.clone(), metric: source.is_metric, converts }
     }
+}
+
+/// Views are texts, as people define them.
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// That which `join_rate` adds.
+pub fn rate_column(code: &str) -> String {
+    format!("rate of {code}")
+}
+
+/// Gives each row the rate of one currency. `day_by`: if rates are by day, the rows' time, or none for today.
+pub fn join_rate(rows: SqlTable, code: &str, day_by: Option<Option<&str>>) -> SqlTable {
+    let day = format!("day of {code}");
+    let items =
+        [column("rate").named(&rate_column(code))].into_iter().chain(day_by.map(|_| column("rate_day").named(&day)));
+    let is_it = column("currency").cast(SqlType::Text).equals(text(code));
+    let is_its_day = day_by.map(|time| column(&day).equals(time.map_or_else(|| call("now", []), column).day()));
+    let rates = SqlSelect::new(items, SqlTable::named(RATES_VIEW)).filter([is_it]);
+    rows.left_join(rates, is_its_day.unwrap_or_else(|| boolean(true)))
 }
 
 fn schema_without_owner(name: &str, catalog: &Catalog) -> Result<SchemaRef, String> {
@@ -93,14 +117,16 @@ fn schema_without_owner(name: &str, catalog: &Catalog) -> Result<SchemaRef, Stri
 
 /// Of the view that converts one of the source's tables.
 pub fn view_name(source: &MeasureSource, table: &str) -> String {
-    format!("{table} with rates by {}", source.time)
+    format!("{table} with rates by {}", source.time.as_deref().unwrap_or("today"))
 }
 
 /// All that the measures need.
 pub fn views(measures: &Measures) -> Vec<View> {
-    let (Some(rates), mut views) = (&measures.rates, Vec::new()) else { return Vec::new() };
+    let Some(rates) = &measures.rates else { return Vec::new() };
+    let mut views = vec![View { name: RATES_VIEW.into(), sql: rates.sql.clone(), ..View::default() }];
     let parts = measures.all().iter().flat_map(|measure| measure.formula.parts());
-    for source in parts.filter(|part| part.is_converted()).map(|part| &part.source) {
+    let parts = parts.flat_map(|part| [part].into_iter().chain(&part.over_rows));
+    for source in parts.filter(|part| part.reads_rates()).map(|part| &part.source) {
         let Some(column) = source.currency_column() else { continue };
         crate::quality::add_new(&mut views, source.tables.iter().map(|(_, table)| rates.view(source, table, column)));
     }

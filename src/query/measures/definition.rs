@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use holdfast_model::aggregate_call::{AggregateCall, output_type};
+use holdfast_model::aggregate_call::function_name;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::{Expr, NameScope, parse_whole, type_name};
 use holdfast_model::measure::{MeasureConfig, MeasureFormat};
@@ -17,16 +17,20 @@ use holdfast_model::suggestions::advice;
 use holdfast_model::window::WindowKind;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value};
 
+use super::aggregate::MeasureAggregate;
 use super::ambiguity::Ambiguity;
 use super::conversion::ExchangeRates;
-use super::formula::{Arithmetic, Formula, Part, PartMoney};
-use super::select::quoted;
+use super::formula::{Arithmetic, Formula};
+use super::levels::Level;
+use super::part::{Part, PartFunction, PartMoney};
 use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
+use super::timings::{self, Timing};
 use super::{DefinitionMistake, Measure, MeasureCurrency, Measures, amounts};
+use crate::sql::builder::{SqlExpr, SqlType, call, column, number};
 
 /// Each is planned whenever definitions change.
 const MOST_MEASURES: usize = 1_000;
-/// Of parts and numbers, also those of the measures that it names. Its SQL must stay within the limits of a query.
+/// Of parts and numbers, also those of the measures that it names. Its tree must stay within the limits of a query.
 const MOST_TERMS: usize = 24;
 const MOST_DIGITS: u8 = 6;
 
@@ -100,11 +104,13 @@ struct Scope<'a> {
     rows: Option<&'a Arc<MeasureSource>>,
     /// Of `from`.
     ambiguity: Option<&'a Ambiguity>,
+    /// It is within `current(…)`.
+    is_current: bool,
 }
 
 impl<'a> Scope<'a> {
     fn of(config: &'a MeasureConfig, source: Option<&'a Arc<MeasureSource>>) -> Self {
-        Self { config, source, rows: None, ambiguity: None }
+        Self { config, source, rows: None, ambiguity: None, is_current: false }
     }
 }
 
@@ -117,16 +123,16 @@ struct AggregatedMoney {
 impl<'a> Definer<'a> {
     /// An average whose sum and count the metric has is their ratio.
     fn of_aggregate(&self, name: &str, metric: &Metric, aggregate: &Aggregate) -> Result<Measure, String> {
-        let measure = |value: String, source: MeasureSource| {
-            let config = MeasureConfig { value, ..MeasureConfig::default() };
-            let ast = parse_whole(&config.value).map_err(|error| error.message)?;
-            let formula = self.formula(&ast, Scope::of(&config, Some(&Arc::new(source))))?;
-            self.finish(name, formula, config)
-        };
-        let catalog = self.catalog;
-        let own = combined(metric, aggregate).map(|value| measure(value, MeasureSource::of_metric(metric, catalog)));
-        own.and_then(Result::ok)
-            .map_or_else(|| measure(aggregate.sql.clone(), MeasureSource::of_rows_of(metric, catalog)?), Ok)
+        let config = MeasureConfig { value: aggregate.sql.clone(), ..MeasureConfig::default() };
+        let rows = Arc::new(MeasureSource::of_rows_of(metric, self.catalog)?);
+        let own = Arc::new(MeasureSource::of_metric(metric, self.catalog));
+        let measure = |value: ast::Expr, scope| self.finish(name, self.formula(&value, scope)?, config.clone());
+        let in_metric = Scope { rows: Some(&rows), ..Scope::of(&config, Some(&own)) };
+        let is_in_metric = |it: &Measure| it.sources() == [&own];
+        match combined(metric, aggregate).and_then(|value| measure(value.into(), in_metric).ok()).filter(is_in_metric) {
+            Some(found) => Ok(found),
+            None => measure(parse_whole(&config.value).map_err(|it| it.message)?, Scope::of(&config, Some(&rows))),
+        }
     }
 
     /// Defines the measures that it names first.
@@ -160,7 +166,7 @@ impl<'a> Definer<'a> {
         let rows = metric.and_then(|metric| MeasureSource::of_rows_of(metric, self.catalog).ok()).map(Arc::new);
         let ambiguity = metric.and_then(|metric| self.namesake(metric, &ast, config));
         let over = |source: Option<&Arc<MeasureSource>>| {
-            let scope = Scope { config, source, rows: rows.as_ref(), ambiguity: ambiguity.as_ref() };
+            let scope = Scope { rows: rows.as_ref(), ambiguity: ambiguity.as_ref(), ..Scope::of(config, source) };
             self.finish(name, self.formula(&ast, scope)?, config.clone())
         };
         let measure = over(source.as_ref()).or_else(|reason| {
@@ -220,18 +226,24 @@ impl<'a> Definer<'a> {
                 }
                 left.binary(operator, right)
             }
-            ast::Expr::Function(call) => {
-                match AggregateCall::recognise(call, &scope.config.value).map_err(|it| it.message)? {
-                    Some(call) => self.aggregate(&call, scope)?,
-                    None => return Err(format!("{}(…) belongs inside an aggregate; {FORM}", call.name)),
-                }
-            }
+            ast::Expr::Function(call) => self.call(call, scope)?,
             other => self.named(&name_of(other).ok_or_else(|| format!("'{other}' is not supported; {FORM}"))?)?,
         };
         if formula.size() > MOST_TERMS {
             return Err(format!("with the measures that it names, it has more than {MOST_TERMS} terms"));
         }
         Ok(formula)
+    }
+
+    fn call(&self, call: &ast::Function, scope: Scope<'_>) -> Result<Formula, String> {
+        if let Some((timing, measure)) = Timing::recognise(&function_name(call).unwrap_or_default(), call)? {
+            let is_current = matches!(timing, Timing::Level(Level::Current));
+            return timing.apply(&self.formula(measure, Scope { is_current, ..scope })?);
+        }
+        match MeasureAggregate::recognise(call, &scope.config.value)? {
+            Some(call) => self.aggregate(&call, scope),
+            None => Err(format!("{}(…) belongs inside an aggregate; {FORM}", call.name)),
+        }
     }
 
     fn named(&self, name: &str) -> Result<Formula, String> {
@@ -249,15 +261,35 @@ impl<'a> Definer<'a> {
     }
 
     /// What a metric's rows cannot tell is computed from the table's.
-    fn aggregate(&self, call: &AggregateCall, scope: Scope<'_>) -> Result<Formula, String> {
+    fn aggregate(&self, call: &MeasureAggregate, scope: Scope<'_>) -> Result<Formula, String> {
         let source = scope.source.ok_or("an aggregate needs `from`: a metric, a view or a table")?;
-        self.parts(call, source, scope).or_else(|reason| {
-            let Some(rows) = scope.rows else { return Err(reason) };
-            self.parts(call, rows, scope).map_err(|other| format!("in the metric, {reason}. In its table, {other}"))
-        })
+        match (self.parts(call, source, scope), scope.rows) {
+            (Ok(Formula::Part(part)), Some(rows)) => {
+                let same = source.metric.as_ref().and_then(|metric| call.over_rows_of(metric));
+                let over_rows = match same.and_then(|same| self.parts(&same, rows, scope).ok()) {
+                    Some(Formula::Part(same)) if same.money == part.money => Some(same),
+                    _ => None,
+                };
+                Ok(Formula::Part(Arc::new(Part { over_rows, ..Part::clone(&part) })))
+            }
+            (Err(reason), Some(rows)) => {
+                self.parts(call, rows, scope).map_err(|other| format!("in the metric, {reason}. In its table, {other}"))
+            }
+            (Ok(formula), _) if source.time.is_none() => {
+                let name = &source.name;
+                // A table's rows are plainly the present ones. A view's author may have forgotten its time.
+                if !scope.is_current && self.catalog.view(name).is_some() {
+                    return Err(format!(
+                        "the view '{name}' has no column with a time; select one, or write current(…)"
+                    ));
+                }
+                formula.with_parts(&|part| timings::at_level(part, &Level::Current).map(Arc::new))
+            }
+            (found, _) => found,
+        }
     }
 
-    fn parts(&self, call: &AggregateCall, source: &Arc<MeasureSource>, scope: Scope<'_>) -> Result<Formula, String> {
+    fn parts(&self, call: &MeasureAggregate, source: &Arc<MeasureSource>, scope: Scope<'_>) -> Result<Formula, String> {
         let names = NameScope::of_definition(&source.schema, &scope.config.value);
         let compile = |ast: &ast::Expr| Expr::compile(ast, &names).map_err(|error| error.message);
         let argument = call.argument.as_ref().map(compile).transpose()?;
@@ -266,31 +298,32 @@ impl<'a> Definer<'a> {
             return Err("`filter` needs a condition".into());
         }
         let of = argument.as_ref().map_or(&DataType::Int64, Expr::data_type);
-        let (output, inputs) =
-            (output_type(call.function, of)?, argument.iter().flat_map(Expr::columns).collect::<Vec<_>>());
+        let output = call.output_type(of)?;
+        let inputs: Vec<_> = argument.iter().flat_map(Expr::columns).collect();
         if !is_number(&output) {
             return Err(format!("a measure is a number, and this is {}", type_name(&output)));
         }
-        let is_count = matches!(call.function, Function::Count | Function::CountDistinct);
+        let is_count = matches!(call.like(), Function::Count | Function::CountDistinct);
         if let Some(column) = inputs.iter().find(|column| source.columns[**column] == ColumnKind::Unsummable) {
             let name = source.schema.field(*column).name();
             return Err(format!("'{name}' cannot be combined over a metric's rows; its measure is METRIC.{name}"));
         }
-        if source.is_metric && !source.tells(call.function, argument.as_ref(), filter.as_ref()) {
-            let (function, name) = (call.function.as_str(), &source.name);
-            return Err(format!("this {function} would go by the rows of '{name}', which each stand for many"));
+        if source.is_metric && !source.tells(call.like(), argument.as_ref(), filter.as_ref()) {
+            let name = &source.name;
+            return Err(format!("this {} would go by the rows of '{name}', which each stand for many", call.name()));
         }
         let amount = call.argument.as_ref().filter(|_| !is_count);
         let money = amount.map(|amount| self.money(amount, source, scope.config)).transpose()?.flatten();
-        let mut sql = call.argument.as_ref().map_or_else(|| "1".to_owned(), |argument| format!("({argument})"));
+        let mut value = call.argument.clone().map_or_else(|| number(1), SqlExpr::from);
         if money.as_ref().is_some_and(|it| it.is_in_minor_units) {
-            sql = format!("({sql} * {})", source.minor_unit(scope.config.currency.as_deref(), self.catalog)?);
+            value = value.times(source.minor_unit(scope.config.currency.as_deref(), self.catalog)?);
         }
-        if output == DataType::Float64 && matches!(call.function, Function::Min | Function::Max) {
-            sql = format!("cast({sql} as decimal(28,6))");
+        let picks_a_value = call.is_percentile() || matches!(call.like(), Function::Min | Function::Max);
+        if output == DataType::Float64 && picks_a_value {
+            value = value.cast(SqlType::Decimal { digits: 28, scale: 6 });
         }
         if let Some(filter) = &call.filter {
-            sql = format!("case when {filter} then {sql} end");
+            value = value.only_if(filter.clone().into());
         }
         let money = money.map(|it| it.money);
         // Without currencies and units, the number is the same whatever it is.
@@ -302,20 +335,18 @@ impl<'a> Definer<'a> {
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
-                source: source.clone(),
+                sums_doubles: function == PartFunction::Sum && output == DataType::Float64,
                 function,
-                argument: sql.clone(),
                 is_whole_number,
-                sums_doubles: function == Function::Sum && output == DataType::Float64,
                 money,
                 ambiguity: ambiguity.as_ref().or(scope.ambiguity).cloned(),
+                ..Part::tally(source.clone(), value.clone())
             }))
         };
-        Ok(match call.function {
-            Function::Avg => {
-                part(Function::Sum, money, is_whole).binary(Arithmetic::Divide, part(Function::Count, None, true))
-            }
-            function => part(function, money, is_count || is_whole),
+        Ok(match call.function.clone() {
+            None => part(PartFunction::Sum, money, is_whole)
+                .binary(Arithmetic::Divide, part(PartFunction::Count, None, true)),
+            Some(function) => part(function, money, is_count || is_whole && !call.is_percentile()),
         })
     }
 
@@ -455,24 +486,28 @@ fn names_in(ast: &ast::Expr) -> Vec<String> {
     match ast {
         ast::Expr::Nested(inner) | ast::Expr::UnaryOp { expr: inner, .. } => names_in(inner),
         ast::Expr::BinaryOp { left, right, .. } => [names_in(left), names_in(right)].concat(),
+        ast::Expr::Function(call) => match Timing::recognise(&function_name(call).unwrap_or_default(), call) {
+            Ok(Some((_, measure))) => names_in(measure),
+            _ => Vec::new(),
+        },
         other => name_of(other).into_iter().collect(),
     }
 }
 
 /// The aggregate over several of its metric's rows. `None`: they do not tell it.
-fn combined(metric: &Metric, aggregate: &Aggregate) -> Option<String> {
-    let name = quoted(&aggregate.name);
+fn combined(metric: &Metric, aggregate: &Aggregate) -> Option<SqlExpr> {
+    let sum = |it: &Aggregate| call("sum", [column(&it.name)]);
     let sibling = |function: &str| {
         let call = aggregate.sql.get("avg".len()..)?;
         let is_it =
             |other: &&Aggregate| other.sql.strip_suffix(call).is_some_and(|it| it.eq_ignore_ascii_case(function));
-        metric.aggregates.iter().find(is_it).map(|other| quoted(&other.name))
+        metric.aggregates.iter().find(is_it)
     };
     match aggregate.function {
-        Function::Count | Function::Sum => Some(format!("sum({name})")),
-        Function::Min | Function::Max => Some(format!("{}({name})", aggregate.function.as_str())),
+        Function::Count | Function::Sum => Some(sum(aggregate)),
+        Function::Min | Function::Max => Some(call(aggregate.function.as_str(), [column(&aggregate.name)])),
         // `count(*)` would count rows without a value, too.
-        Function::Avg => Some(format!("sum({}) / sum({})", sibling("sum")?, sibling("count")?)),
+        Function::Avg => Some(sum(sibling("sum")?).divided_by(sum(sibling("count")?))),
         Function::CountDistinct => None,
     }
 }

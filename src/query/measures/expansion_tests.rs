@@ -6,6 +6,8 @@ use super::*;
 use crate::measures::tests::{RATES, catalog};
 
 const LIMITS: TextLimits = TextLimits { tokens: 2_000, nesting: 40 };
+const MEASURES: &str =
+    "[measure]\nitems.value = 'sold.n'\nheads.value = 'sold.buyers'\nso_far.value = 'balance(items)'";
 
 fn expansion(sql: &str, catalog: &Catalog, caller: &Caller) -> Result<Option<Expansion>, QueryError> {
     let measures = &Measures::new(catalog).expect("valid");
@@ -14,17 +16,20 @@ fn expansion(sql: &str, catalog: &Catalog, caller: &Caller) -> Result<Option<Exp
 }
 
 fn expanded(sql: &str, caller: &Caller) -> Result<Option<String>, String> {
-    let catalog = catalog("[measure]\nitems = { value = 'sold.n' }\nheads = { value = 'sold.buyers' }").expect("valid");
-    let Some(found) = expansion(sql, &catalog, caller).map_err(|error| error.to_string())? else { return Ok(None) };
+    let catalog = catalog(MEASURES).expect("valid");
+    Ok(expansion(sql, &catalog, caller).map_err(|error| error.to_string())?.map(|found| edited(sql, &found)))
+}
+
+fn edited(sql: &str, found: &Expansion) -> String {
     let mut query = syntax::parse(sql, tokens(sql).expect(sql), LIMITS.nesting).expect(sql).query;
     found.edits.apply(&mut query, sql, LIMITS).expect(sql);
-    Ok(Some(query.to_string().to_lowercase()))
+    query.to_string().to_lowercase()
 }
 
 #[test]
 fn only_the_select_over_a_table_of_measures_is_rewritten() {
     let sql = "select sum(items) as n from (select 'é', measure(`items`) from `measures_day` m group by kind) t";
-    let plain = r#"select sum(items) as n from (select 'é', (coalesce(sum(("n")), 0)) as "items" from "sold_day" m group by kind) t"#;
+    let plain = r#"select sum(items) as n from (select 'é', (coalesce(sum("n"), 0)) as "items" from "sold_day" m group by kind) t"#;
     assert_eq!(expanded(sql, &Caller::local()), Ok(Some(plain.into())));
     for sql in
         ["with measures_day as (select 1 as items) select sum(items) from measures_day", "select 'from measures_day'"]
@@ -39,6 +44,8 @@ fn i1_a_sum_of_what_does_not_add_up_is_guarded_unless_it_can_be_computed() {
         ("select sum(heads) from (select heads from measures_day) t", false),
         ("select sum(heads), count(*) from (select heads from measures_day) t", true),
         ("select sum(heads * items) from (select heads, items from measures_day) t", false),
+        ("select sum(so_far) from (select so_far from measures_day) t", true),
+        ("select window_start, sum(so_far) from measures_day group by 1", false),
         ("select sum(round(2 * heads)) from measures_day", true),
         ("select sum(items) from (select kind, measure(items) from measures_day group by 1) t", false),
         ("with t (a, b) as (select kind, measure(heads) from measures_day group by 1) select sum(b) from t", true),
@@ -57,6 +64,7 @@ fn a_query_that_a_measure_cannot_answer_is_refused() {
         ("select measure(items), max(items) from measures_day", "needs a subquery"),
         ("select measure(items) filter (where kind = 'a') from measures_day", "no `filter`"),
         ("select measure(nonsense.items) from measures_day", "no measure 'nonsense.items'"),
+        ("select kind, measure(so_far) from measures_day group by 1", "is a level"),
         ("select 1 from measures_day a, measures_day b", "one table of measures"),
         (
             "select kind, measure(items), measure(mixed.price) from measures_month group by 1",
@@ -106,11 +114,8 @@ fn i1_an_unknown_measure_is_a_doubt_only_where_its_null_may_be_hidden() {
     ] {
         let sql = sql.replace("GROUPS", "select kind, sum(m) as total from measures_day group by 1");
         let found = expansion(&sql, &catalog, &Caller::local()).expect(&sql).expect(&sql);
-        assert_eq!(
-            (found.nulls, found.edits.key().contains("no-exchange-rate")),
-            (expected, expected != Shown),
-            "{sql}"
-        );
+        assert_eq!(found.nulls, expected, "{sql}");
+        assert_eq!(edited(&sql, &found).contains("no-exchange-rate"), expected != Shown, "{sql}");
     }
     assert_eq!([8, 9].map(|rows| ShownBelow(9).is_hidden_among(rows)), [false, true]);
 }

@@ -4,45 +4,11 @@
 
 use std::sync::Arc;
 
-use holdfast_model::metric::Function;
+use sqlparser::ast::BinaryOperator;
 
-use super::ambiguity::Ambiguity;
-use super::source::MeasureSource;
-
-/// One aggregate. An average is two of them.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Part {
-    pub source: Arc<MeasureSource>,
-    pub function: Function,
-    /// SQL over the source's columns. It is null for rows that do not take part.
-    pub argument: String,
-    pub is_whole_number: bool,
-    /// Its result is rounded to a decimal, which is what dashboards compute with.
-    pub sums_doubles: bool,
-    pub money: Option<PartMoney>,
-    pub ambiguity: Option<Ambiguity>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PartMoney {
-    /// In this currency, if that is known.
-    In(Option<String>),
-    /// In the currency of each row.
-    OfRow,
-    /// In the currency of each row, times its rate.
-    Converted { is_by_day: bool },
-}
-
-impl Part {
-    pub fn is_converted(&self) -> bool {
-        matches!(self.money, Some(PartMoney::Converted { .. }))
-    }
-
-    /// A window that is longer than a day has no single rate.
-    pub fn needs_days(&self) -> bool {
-        self.money == Some(PartMoney::Converted { is_by_day: true })
-    }
-}
+use super::levels::Level;
+use super::part::{Part, PartFunction};
+use crate::sql::builder::{SqlExpr, number};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arithmetic {
@@ -78,15 +44,31 @@ impl Formula {
         if let Self::Binary(left, _, right) = self { left.size() + right.size() } else { 1 }
     }
 
-    pub fn sql(&self, of_part: &impl Fn(&Arc<Part>) -> String) -> String {
+    pub fn expression(&self, of_part: &impl Fn(&Arc<Part>) -> SqlExpr) -> SqlExpr {
+        use BinaryOperator::{Divide, Minus, Multiply, Plus};
         match self {
             Self::Part(part) => of_part(part),
-            Self::Number(digits) => digits.clone(),
+            Self::Number(digits) => number(digits),
             Self::Binary(left, operator, right) => {
-                let sign = ["+", "-", "*", "/"][*operator as usize];
-                format!("({} {sign} {})", left.sql(of_part), right.sql(of_part))
+                let sign = [Plus, Minus, Multiply, Divide][*operator as usize].clone();
+                left.expression(of_part).binary(sign, right.expression(of_part))
             }
         }
+    }
+
+    /// With a formula in place of each part.
+    pub fn with_terms<E>(&self, change: &impl Fn(&Arc<Part>) -> Result<Self, E>) -> Result<Self, E> {
+        match self {
+            Self::Part(part) => change(part),
+            Self::Number(_) => Ok(self.clone()),
+            Self::Binary(left, operator, right) => {
+                Ok(left.with_terms(change)?.binary(*operator, right.with_terms(change)?))
+            }
+        }
+    }
+
+    pub fn with_parts<E>(&self, change: &impl Fn(&Arc<Part>) -> Result<Arc<Part>, E>) -> Result<Self, E> {
+        self.with_terms(&|part| change(part).map(Self::Part))
     }
 
     pub fn is_constant(&self) -> bool {
@@ -96,7 +78,9 @@ impl Formula {
     /// Is it a weighted sum of sums and counts? Then it is zero without rows.
     pub fn is_linear(&self) -> bool {
         match self {
-            Self::Part(part) => !matches!(part.function, Function::Min | Function::Max),
+            Self::Part(part) => {
+                matches!(part.function, PartFunction::Sum | PartFunction::Count | PartFunction::CountDistinct)
+            }
             Self::Number(_) => false,
             Self::Binary(left, Arithmetic::Add | Arithmetic::Subtract, right) => left.is_linear() && right.is_linear(),
             Self::Binary(left, Arithmetic::Multiply, right) if left.is_constant() => right.is_linear(),
@@ -105,7 +89,7 @@ impl Formula {
     }
 
     pub fn has_distinct_count(&self) -> bool {
-        self.parts().iter().any(|part| part.function == Function::CountDistinct)
+        self.parts().iter().any(|part| part.function == PartFunction::CountDistinct)
     }
 
     /// Is the value of a whole the sum of its groups' values?
@@ -113,9 +97,28 @@ impl Formula {
         self.is_linear() && !self.has_distinct_count()
     }
 
+    pub fn has_level(&self) -> bool {
+        self.parts().iter().any(|part| part.level.is_some())
+    }
+
+    /// Can a row outside of a span change its value for that span?
+    pub fn looks_back(&self) -> bool {
+        self.parts().iter().any(|part| part.looks_back())
+    }
+
+    /// Is it known only for the present?
+    pub fn is_current(&self) -> bool {
+        self.parts().iter().any(|part| part.level == Some(Level::Current))
+    }
+
+    /// Also over windows?
+    pub fn adds_up_over_time(&self) -> bool {
+        self.adds_up() && !self.has_level()
+    }
+
     /// Can a change of it be split among groups?
     pub fn can_be_split(&self) -> bool {
-        self.is_linear() || self.as_ratio().is_some()
+        (self.is_linear() || self.as_ratio().is_some()) && !self.is_current()
     }
 
     /// A linear numerator and denominator, if it has them.

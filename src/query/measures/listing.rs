@@ -7,14 +7,15 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::WINDOW_START;
-use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
 
 use super::Measure;
 use super::select::MeasureSelect;
 use crate::QueryError;
 use crate::quality::add_new;
-use crate::relational::view_schema;
+use crate::relational::built_schema;
+use crate::sql::builder::SqlSelect;
+use crate::sql::built_query::BuiltQuery;
 
 /// Those that `select *` gives: the defined ones, or else the metrics' own.
 pub fn columns_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<&Measure> {
@@ -23,7 +24,8 @@ pub fn columns_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<&Measu
 
 /// Their places in `readable`.
 pub fn numbers_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<usize> {
-    let fitting: Vec<_> = (0..readable.len()).filter(|number| readable[*number].has_grain(grain)).collect();
+    let fits = |number: &usize| readable[*number].has_grain(grain) && !readable[*number].needs_zone();
+    let fitting: Vec<_> = (0..readable.len()).filter(fits).collect();
     let has_defined = fitting.iter().any(|number| readable[*number].is_defined());
     fitting.into_iter().filter(|number| readable[*number].is_defined() == has_defined).collect()
 }
@@ -31,9 +33,9 @@ pub fn numbers_among(readable: &[Arc<Measure>], grain: WindowKind) -> Vec<usize>
 /// It plans the measure.
 pub fn data_type(measure: &Measure, grain: WindowKind, catalog: &Catalog) -> Result<DataType, QueryError> {
     let select = MeasureSelect::of_windows(&[measure], grain);
-    let (value, relation) = (select.checked(measure), select.relation(measure.apart_by().as_slice()));
-    let view = View { sql: format!("select {value} as value from {relation} as measured"), ..View::default() };
-    Ok(view_schema(&view, catalog)?.field(0).data_type().clone())
+    let query =
+        SqlSelect::new([select.checked(measure).named("value")], select.relation(measure.apart_by().as_slice()));
+    Ok(built_schema(&BuiltQuery::new(query), catalog)?.field(0).data_type().clone())
 }
 
 /// Each with its meaning.

@@ -1,28 +1,35 @@
 //! Measures: numbers that know how they are computed for any span and group, and how they are shown. Pure.
 //!
 //! ```text
-//! [measure] ─▶ definition ─▶ formula over parts of sources ─▶ select ─▶ SQL ─▶ the executors
-//!                                       a dashboard's tile ──┤
+//! [measure] ─▶ definition ─▶ formula over parts of sources ─▶ select ─▶ syntax tree ─▶ the planners
+//!                                    a request, or a tile ───┤
 //!                            measure(x) in a query: expansion ╯
 //! ```
 //!
-//! Invariant: a measure is computed only by the SQL of `select`, so dashboards and queries agree. No ratio, average or distinct count is
-//! summed, and no two currencies are added.
+//! Invariant: a measure is computed only by the trees of `select`, so requests and queries agree. No ratio, average, level or distinct count
+//! is summed, and no two currencies are added.
 
+mod adaptation;
+mod aggregate;
 mod ambiguity;
 mod amounts;
+pub mod branch;
 pub mod conversion;
 mod definition;
+pub mod document;
 pub mod expansion;
 pub mod formula;
+pub mod levels;
 pub mod listing;
 mod named_rows;
 pub mod null_visibility;
+pub mod part;
 mod query_names;
 pub mod select;
 pub mod source;
 mod table_edits;
 mod table_use;
+mod timings;
 mod value_names;
 mod view_columns;
 
@@ -34,10 +41,11 @@ use holdfast_model::measure::{MeasureConfig, MeasureFormat};
 use holdfast_model::window::WindowKind;
 use holdfast_rpc::caller::Caller;
 
+use crate::relational::view_schema;
 use crate::sql::visible_tables;
 use conversion::ExchangeRates;
 use formula::Formula;
-use source::{Dimension, MeasureSource};
+use source::{Dimension, MeasureSource, SourceClocks};
 
 #[derive(Debug, Clone)]
 pub struct Measure {
@@ -78,6 +86,25 @@ pub struct Measures {
     /// Aggregates that are no measure, and why.
     refused: Vec<(String, String)>,
     pub rates: Option<ExchangeRates>,
+}
+
+/// Adds the views that measures need, and plans each that is defined.
+pub fn add_to(catalog: &mut Catalog) -> Result<Measures, DefinitionMistake> {
+    let all = Measures::new(catalog)?;
+    for view in conversion::views(&all) {
+        view_schema(&view, catalog).map_err(|error| {
+            DefinitionMistake::at(&["money", "rates"], format!("the rates cannot be joined: {error}"))
+        })?;
+        catalog.add_converting_view(view);
+    }
+    for measure in all.all().iter().filter(|it| it.is_defined()) {
+        let name = &measure.name;
+        let wrong = |reason| DefinitionMistake::at(&["measure", name, "value"], format!("measure '{name}': {reason}"));
+        let grain = expansion::GRAINS.into_iter().find(|grain| measure.has_grain(*grain));
+        let grain = grain.ok_or_else(|| wrong("weeks do not fit into months; give its metrics days".to_owned()))?;
+        listing::data_type(measure, grain, catalog).map_err(|error| wrong(error.to_string()))?;
+    }
+    Ok(all)
 }
 
 impl Measures {
@@ -159,6 +186,14 @@ impl Measure {
     /// Can it be computed for windows of this length?
     pub fn has_grain(&self, grain: WindowKind) -> bool {
         self.formula.parts().iter().all(|part| part.source.table_for(grain, part.needs_days()).is_some())
+    }
+
+    /// Must something say by whose clocks its days go? In SQL nothing does.
+    pub fn needs_zone(&self) -> bool {
+        self.formula.parts().iter().any(|part| {
+            part.source.clocks == SourceClocks::InstantsOfOwn
+                || part.source.clocks == SourceClocks::Own && part.level.is_some()
+        })
     }
 
     pub fn apart_by(&self) -> Option<&str> {

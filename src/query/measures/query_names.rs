@@ -15,12 +15,14 @@ use super::expansion::{ExpansionInput, grain_of, table_name};
 use super::named_rows::{Lineage, NamedColumn, NamedRows, TableNumber};
 use super::null_visibility::{NullVisibility, number};
 use super::table_use::{CallForm, Certainty, MeasureCall, Projection, TableUse};
+use super::value_names::is_constant;
 use super::{Measure, listing};
 use crate::QueryError;
 use crate::quality::add_new;
 use crate::relational::budget::allow;
 use crate::relational::syntax::is_named_table;
 use crate::sql::outputs::name_of;
+use crate::sql::pruning::conjuncts;
 use crate::sql::query_parts::{self, naming_part, place_of};
 use crate::sql::rewrite::without_parentheses;
 use crate::sql::tree_edits::too_much;
@@ -214,6 +216,7 @@ impl NameResolver<'_> {
             table.projection =
                 rows.projects.map(|_| Projection { place, items: whole_names(select), sums: Vec::new() });
             table.counting = scope.counting;
+            table.is_by_window = is_by_window(select, &table.name);
         } else if let [NamedRows { projects: Some(inner), .. }] = scope.tables.as_slice()
             && !scope.reads_measures
             && scope.counting.is_empty()
@@ -432,6 +435,33 @@ fn whole_name(expr: &Expr) -> Option<&Ident> {
         Expr::CompoundIdentifier(names) => names.last(),
         _ => None,
     }
+}
+
+/// Does it group by `window_start` of this table, or choose one value of it?
+fn is_by_window(select: &mut ast::Select, table: &str) -> bool {
+    let is_window = |expr: &Expr| match without_parentheses(expr) {
+        Expr::Identifier(name) => name.value.eq_ignore_ascii_case(WINDOW_START),
+        Expr::CompoundIdentifier(names) => matches!(&names[..], [own, name]
+            if own.value.eq_ignore_ascii_case(table) && name.value.eq_ignore_ascii_case(WINDOW_START)),
+        _ => false,
+    };
+    let is_selected_window = |key: &Expr| {
+        let is_it = |(place, item): (usize, &SelectItem)| match item {
+            SelectItem::UnnamedExpr(expr) => number(key) == Some(place + 1) && is_window(expr),
+            SelectItem::ExprWithAlias { expr, .. } => number(key) == Some(place + 1) && is_window(expr),
+            _ => false,
+        };
+        select.projection.iter().enumerate().any(is_it)
+    };
+    let is_grouped = matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, modifiers)
+        if modifiers.is_empty() && keys.iter().any(|key| is_window(key) || is_selected_window(key)));
+    let is_chosen = |mut condition: Expr| match &mut condition {
+        Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } => {
+            is_window(left) && is_constant(right) || is_window(right) && is_constant(left)
+        }
+        _ => false,
+    };
+    is_grouped || select.selection.clone().into_iter().flat_map(conjuncts).any(is_chosen)
 }
 
 fn whole_names(select: &ast::Select) -> Vec<Ident> {

@@ -1,108 +1,65 @@
-//! Writes the SQL of measures: what to select from, and each one's value. Pure.
+//! Builds the query of some measures: what to select from, and each one's value. Pure.
 //!
-//! Invariant: rows of several sources are put one below the other, never joined. So each counts once in its own parts, and not in others.
+//! Invariant: rows of several branches are put one below the other, never joined. So each counts once in its own parts, and not in others.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_model::doubt::DoubtCode;
-use holdfast_model::metric::{Function, WINDOW_START};
+use holdfast_model::metric::WINDOW_START;
 use holdfast_model::window::WindowKind;
-use holdfast_model::zone::Tz;
 
 use super::Measure;
-use super::conversion::{RATE, view_name};
-use super::formula::{Formula, Part, PartMoney};
-use super::source::{Dimension, MeasureSource, SourceClocks, shared_dimensions};
+use super::branch::{Branch, BranchColumn, BranchShape, QueryTimes};
+use super::conversion::RATE;
+use super::formula::Formula;
+use super::levels;
+use super::part::{Part, PartFunction, PartMoney};
+use super::source::{Dimension, MeasureSource, shared_dimensions};
 use crate::quality::add_new;
-use crate::text;
+use crate::sql::builder::{SqlExpr, SqlTable, SqlType, all_of, boolean, call, column, count_rows, null, number, text};
+use crate::sql::tree_edits::doubt_unless;
 
 /// Has the exchange rate of a row's own amounts been missing?
 const LACKS_RATE: &str = "lacks rate";
-
-pub fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-pub fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
-/// Days that go by a merchant's clocks, and not the cluster's.
-#[derive(Debug, Clone)]
-pub struct MerchantDays {
-    pub zone: Tz,
-    /// No other rows are needed. A converted time would not tell the tables that. `i64::MIN`: from the first on.
-    pub instants: Range<i64>,
-}
-
-impl MerchantDays {
-    /// SQL: is this timestamp within them?
-    pub fn condition(&self, time: &str) -> String {
-        let Range { start, end } = self.instants;
-        let from = (start > i64::MIN).then(|| format!("{time} >= '{}' and ", text::rfc3339_ms(start / 1_000)));
-        format!("{}{time} < '{}'", from.unwrap_or_default(), text::rfc3339_ms(end / 1_000))
-    }
-}
 
 /// The rows that some measures are computed from.
 #[derive(Debug)]
 pub struct MeasureSelect<'a> {
     parts: Vec<&'a Arc<Part>>,
-    sources: Vec<&'a Arc<MeasureSource>>,
+    branches: Vec<Branch<'a>>,
     grain: WindowKind,
     /// The sole source is named in `from`, which the faster executor can answer. Otherwise it is a subquery with a column for each part.
     is_direct: bool,
-    /// `window_start` is the start of a window of `grain`, not a time within it.
     truncates: bool,
-    merchant_days: Option<MerchantDays>,
+    times: QueryTimes,
 }
 
 impl<'a> MeasureSelect<'a> {
-    /// The measures have this grain. Queries must use `time` and `filter`.
-    pub fn new(measures: &[&'a Measure], grain: WindowKind) -> Self {
-        let (mut parts, mut sources) = (Vec::new(), Vec::new());
+    /// The measures have this grain. Queries must use `time`, `in_span` and `conditions`.
+    pub fn new(measures: &[&'a Measure], grain: WindowKind, times: QueryTimes) -> Self {
+        let mut parts = Vec::new();
         add_new(&mut parts, measures.iter().flat_map(|measure| measure.formula.parts()));
-        add_new(&mut sources, parts.iter().map(|&part| &part.source));
-        Self { is_direct: sources.len() == 1, parts, sources, grain, truncates: false, merchant_days: None }
+        let branches = Branch::all_of(&parts);
+        let is_direct = matches!(&branches[..], [sole] if sole.is_plain());
+        Self { is_direct, parts, branches, grain, truncates: false, times }
     }
 
-    /// Timestamps of rows are then shown as the windows of `zone_by` are.
-    pub fn by_days_of(self, merchant_days: Option<MerchantDays>) -> Self {
-        Self { merchant_days, ..self }
-    }
-
-    fn days_for(&self, source: &MeasureSource) -> Option<&MerchantDays> {
-        self.merchant_days.as_ref().filter(|_| source.clocks == SourceClocks::Instants)
-    }
-
-    fn time_of(&self, source: &MeasureSource) -> String {
-        let time = quoted(&source.time);
-        self.days_for(source)
-            .map_or(time.clone(), |days| format!("({time} at time zone {})", literal(days.zone.name())))
-    }
-
-    /// Those that all its rows must meet.
-    fn conditions(&self, source: &MeasureSource) -> Vec<String> {
-        let days = self.days_for(source).map(|days| days.condition(&quoted(&source.time)));
-        // The condition may end with a comment.
-        days.into_iter().chain(source.filter.iter().map(|it| format!("({it}\n)"))).collect()
-    }
-
-    /// Like a metric table: it has `window_start`, and needs no `filter`.
+    /// Like a metric table: it has `window_start`, and needs no `conditions`.
     pub fn of_windows(measures: &[&'a Measure], grain: WindowKind) -> Self {
-        let select = Self::new(measures, grain);
-        let is_metric_table = |source: &&Arc<MeasureSource>| {
-            source.is_metric && source.time == WINDOW_START && select.table(source).0 == grain
+        let select = Self::new(measures, grain, QueryTimes::default());
+        let is_metric_table = |branch: &Branch<'_>| {
+            let source = branch.source();
+            source.is_metric && source.time.as_deref() == Some(WINDOW_START) && branch.window(grain) == grain
         };
-        Self { is_direct: select.is_direct && select.sources.iter().all(is_metric_table), truncates: true, ..select }
+        Self { is_direct: select.is_direct && select.branches.iter().all(is_metric_table), truncates: true, ..select }
     }
 
     /// Those of its sole source that are no dimension, which `relation` shows, too.
     pub fn inner_columns(&self) -> Vec<&'a str> {
-        let source = self.sources[0];
-        let is_inner = |name: &&str| *name != source.time && source.dimensions.iter().all(|it| it.name != *name);
-        let all = source.schema.fields().iter().map(|field| field.name().as_str()).chain([RATE.trim_matches('"')]);
+        let source = self.branches[0].source();
+        let is_inner =
+            |name: &&str| Some(*name) != source.time.as_deref() && source.dimensions.iter().all(|it| it.name != *name);
+        let all = source.schema.fields().iter().map(|field| field.name().as_str()).chain([RATE]);
         all.filter(is_inner).filter(|_| self.is_direct).collect()
     }
 
@@ -112,153 +69,142 @@ impl<'a> MeasureSelect<'a> {
     }
 
     pub fn dimensions(&self) -> Vec<&'a Dimension> {
-        shared_dimensions(&self.sources)
+        shared_dimensions(&self.branches.iter().map(Branch::source).collect::<Vec<&Arc<MeasureSource>>>())
     }
 
-    /// Do currencies matter, although not all sources have them? Then each source has a column of its own for them.
+    /// Do currencies matter, although not all sources have them? Then each branch has a column of its own for them.
     fn has_currencies_apart(&self) -> bool {
         let is_shared = |column: &str| self.dimensions().iter().any(|dimension| dimension.name == column);
         let mut apart = self.parts.iter().filter(|part| part.money == Some(PartMoney::OfRow));
         apart.any(|part| !part.source.currency_column().is_some_and(is_shared))
     }
 
-    /// With the length of its windows.
-    fn table(&self, source: &Arc<MeasureSource>) -> (WindowKind, String) {
-        let own = || self.parts.iter().filter(|part| part.source == *source);
-        let found = source.table_for(self.grain, own().any(|part| part.needs_days()));
-        let (window, name) = found.expect("the measures have this grain");
-        (*window, quoted(&if own().any(|part| part.is_converted()) { view_name(source, name) } else { name.clone() }))
+    /// Do rows say which span they are for?
+    pub fn has_level_spans(&self) -> bool {
+        self.times.moments.is_some() && self.parts.iter().any(|part| part.level.is_some())
     }
 
-    /// For `from`, without an alias. It has at least these dimensions.
-    pub fn relation(&self, dimensions: &[&str]) -> String {
+    /// For `from`. It has at least these columns of the sources.
+    pub fn relation(&self, shared: &[&str]) -> SqlTable {
         if self.is_direct {
-            return self.table(self.sources[0]).1;
+            return self.branches[0].table(self.grain);
         }
+        let mut kept = Vec::new();
+        add_new(&mut kept, shared.iter().copied());
+        let columns: Vec<_> = (0..self.branches.len()).map(|place| self.own_columns(place, &kept)).collect();
         let mut names = Vec::new();
-        add_new(&mut names, dimensions.iter().map(|name| quoted(name)));
-        let rows = |source: &&Arc<MeasureSource>| {
-            let (window, table) = self.table(source);
-            let mut time = self.time_of(source);
-            if source
-                .schema
-                .field_with_name(&source.time)
-                .is_ok_and(|it| *it.data_type() == arrow::datatypes::DataType::Date32)
-            {
-                time = format!("cast({time} as timestamp)");
+        add_new(&mut names, columns.iter().flatten().map(|it| it.name.clone()));
+        names.extend(self.has_level_spans().then(|| levels::SPAN.to_owned()));
+        let shape = BranchShape { grain: self.grain, truncates: self.truncates, times: &self.times };
+        SqlTable::union_all(self.branches.iter().zip(columns).map(|(branch, own)| branch.rows(&names, own, &shape)))
+    }
+
+    /// Of the branch in this place.
+    fn own_columns(&self, place: usize, shared: &[&str]) -> Vec<BranchColumn> {
+        let branch = &self.branches[place];
+        let key = |name: String, value| BranchColumn { name, value, function: None };
+        let mut columns: Vec<_> = shared.iter().map(|name| key((*name).to_owned(), column(name))).collect();
+        for part in &branch.parts {
+            let function = Some(part.function.clone());
+            columns.push(BranchColumn { name: self.column("part", part), value: part.row_value(), function });
+            if part.is_converted() {
+                let name = self.column(LACKS_RATE, part);
+                columns.push(BranchColumn { name, value: part.row_lack(), function: Some(PartFunction::Max) });
             }
-            if self.truncates && (window != self.grain || !source.is_metric) {
-                time = format!("date_trunc('{}', {time})", self.grain);
-            }
-            let mut columns = [vec![format!("{time} as {WINDOW_START}")], names.clone()].concat();
-            for part in &self.parts {
-                let if_own = |sql: String| if part.source == **source { sql } else { "null".to_owned() };
-                columns.push(format!("{} as {}", if_own(own_value(part)), self.column("part", part)));
-                if part.is_converted() {
-                    columns.push(format!("{} as {}", if_own(own_lack(part)), self.column(LACKS_RATE, part)));
-                }
-            }
-            for (place, other) in self.sources.iter().enumerate().filter(|_| self.has_currencies_apart()) {
-                let own = source.currency_column().filter(|_| other == source).map(quoted);
-                let currency = own.map_or_else(|| "null".into(), |own| format!("coalesce(cast({own} as text), '')"));
-                columns.push(format!("{currency} as \"currency {place}\""));
-            }
-            // A row without a time is in no window. Other queries have a condition on time anyway.
-            let has_time =
-                (self.truncates && !source.is_metric).then(|| format!("{} is not null", quoted(&source.time)));
-            let conditions: Vec<_> = has_time.into_iter().chain(self.conditions(source)).collect();
-            let filter =
-                if conditions.is_empty() { String::new() } else { format!(" where {}", conditions.join(" and ")) };
-            format!("select {} from {table}{filter}", columns.join(", "))
-        };
-        format!("({})", self.sources.iter().map(rows).collect::<Vec<_>>().join(" union all "))
+        }
+        if let Some(own) = branch.source().currency_column().filter(|_| self.has_currencies_apart()) {
+            columns.push(key(currency_column(place), column(own).cast(SqlType::Text).or_else(text(""))));
+        }
+        columns
     }
 
     /// A row's time in `relation`.
-    pub fn time(&self) -> String {
-        if self.is_direct { self.time_of(self.sources[0]) } else { quoted(WINDOW_START) }
+    pub fn time(&self) -> SqlExpr {
+        let source = self.branches[0].source();
+        match source.time.as_deref().filter(|_| self.is_direct) {
+            Some(time) => self.times.local(source, time),
+            None => column(WINDOW_START),
+        }
     }
 
-    /// A condition that the query must add, with ` and ` before it.
-    pub fn filter(&self) -> String {
-        let conditions = if self.is_direct { self.conditions(self.sources[0]) } else { Vec::new() };
-        conditions.iter().flat_map(|condition| [" and ", condition]).collect()
+    /// Is a row in the span with this number? `by_time`: is its `time`? Spans overlap, so that does not tell it for a level.
+    pub fn in_span(&self, span: usize, by_time: SqlExpr) -> SqlExpr {
+        if self.has_level_spans() { column(levels::SPAN).equals(number(span)).or_else(by_time) } else { by_time }
     }
 
-    /// A quoted name that belongs to one part.
+    /// Those that the query must add.
+    pub fn conditions(&self) -> Vec<SqlExpr> {
+        if self.is_direct { self.branches[0].conditions(&self.times) } else { Vec::new() }
+    }
+
+    /// A name that belongs to one part.
     pub fn column(&self, kind: &str, part: &Arc<Part>) -> String {
         let place = self.parts.iter().position(|known| *known == part).expect("it is a part of the measures");
-        format!("\"{kind} {place}\"")
+        format!("{kind} {place}")
     }
 
     /// What a part aggregates.
-    pub fn argument(&self, part: &Arc<Part>) -> String {
-        if self.is_direct { own_value(part) } else { self.column("part", part) }
+    pub fn argument(&self, part: &Arc<Part>) -> SqlExpr {
+        if self.is_direct { part.row_value() } else { column(&self.column("part", part)) }
     }
 
     /// Over the rows for which `condition` is true. It leaves out amounts without a rate, and adds currencies: see `checked`.
-    pub fn value(&self, formula: &Formula, condition: Option<&str>) -> String {
-        formula.sql(&|part| self.part_value(part, condition))
+    pub fn value(&self, formula: &Formula, condition: Option<&SqlExpr>) -> SqlExpr {
+        formula.expression(&|part| self.part_value(part, condition))
     }
 
-    pub fn part_value(&self, part: &Arc<Part>, condition: Option<&str>) -> String {
-        let value = aggregate(part.function, &self.argument(part), condition);
-        if part.sums_doubles { format!("cast({value} as decimal(38,6))") } else { value }
+    pub fn part_value(&self, part: &Arc<Part>, condition: Option<&SqlExpr>) -> SqlExpr {
+        let value = part.function.over(self.argument(part), condition.cloned());
+        if part.sums_doubles { value.cast(SqlType::Decimal { digits: 38, scale: 6 }) } else { value }
     }
 
-    /// The number of amounts that have no exchange rate. `None`: none is converted.
-    pub fn lacking_rates(&self, formula: &Formula, condition: Option<&str>) -> Option<String> {
-        let lack = |part: &Arc<Part>| if self.is_direct { own_lack(part) } else { self.column(LACKS_RATE, part) };
+    /// More than zero if amounts have no exchange rate. `None`: none is converted.
+    pub fn lacking_rates(&self, formula: &Formula, condition: Option<&SqlExpr>) -> Option<SqlExpr> {
+        let lack =
+            |part: &Arc<Part>| if self.is_direct { part.row_lack() } else { column(&self.column(LACKS_RATE, part)) };
         let converted = formula.parts().into_iter().filter(|part| part.is_converted());
         let mut counts = Vec::new();
-        add_new(&mut counts, converted.map(|part| aggregate(Function::Count, &lack(part), condition)));
-        (!counts.is_empty()).then(|| counts.join(" + "))
+        add_new(&mut counts, converted.map(|part| PartFunction::Count.over(lack(part), condition.cloned())));
+        counts.into_iter().reduce(SqlExpr::plus)
     }
 
-    /// The value, or null where it lacks a rate or has several currencies.
-    pub fn checked(&self, measure: &Measure) -> String {
+    /// The value, or null where it lacks a rate, has several currencies, or is a level that is not known.
+    pub fn checked(&self, measure: &Measure) -> SqlExpr {
         self.value_if(self.is_known(measure), measure)
     }
 
-    /// As `checked`, but the query stops with `QueryError::Doubt` in place of such a null.
-    pub fn strictly_checked(&self, measure: &Measure) -> String {
+    /// As `checked`, but the query stops with `QueryError::Doubt` where the null is due to currencies.
+    pub fn strictly_checked(&self, measure: &Measure) -> SqlExpr {
         let code = if measure.apart_by().is_some() { DoubtCode::SeveralCurrencies } else { DoubtCode::NoExchangeRate };
-        self.value_if(self.is_known(measure).map(|is_known| format!("doubt_unless({is_known}, '{code}')")), measure)
+        self.value_if(self.is_known(measure).map(|is_known| doubt_unless(is_known, code)), measure)
     }
 
-    fn value_if(&self, condition: Option<String>, measure: &Measure) -> String {
-        let value = self.value(&measure.formula, None);
-        condition.map_or_else(|| value.clone(), |condition| format!("case when {condition} then {value} end"))
+    fn value_if(&self, condition: Option<SqlExpr>, measure: &Measure) -> SqlExpr {
+        let levels = measure.formula.parts().into_iter().filter_map(|part| part.level.as_ref());
+        let mut are_known = Vec::new();
+        add_new(&mut are_known, levels.map(|it| it.is_known_for(call("min", [column(WINDOW_START)]), self.grain)));
+        condition.into_iter().chain(all_of(are_known)).fold(self.value(&measure.formula, None), SqlExpr::only_if)
     }
 
     /// A condition on a group. `None`: it always holds.
-    fn is_known(&self, measure: &Measure) -> Option<String> {
-        match measure.apart_by().map(quoted) {
+    fn is_known(&self, measure: &Measure) -> Option<SqlExpr> {
+        let is_sole = |of: SqlExpr| call("min", [of.clone()]).equals(call("max", [of]));
+        match measure.apart_by().map(column) {
             Some(_) if self.has_currencies_apart() => {
-                let own = self.sources.iter().enumerate().filter(|(_, source)| measure.sources().contains(source));
-                let columns: Vec<_> = own.map(|(place, _)| format!("\"currency {place}\"")).collect();
-                Some(format!("coalesce(min(coalesce({0}, null)) = max(coalesce({0}, null)), true)", columns.join(", ")))
+                let parts = measure.formula.parts();
+                let is_own = |place: &usize| parts.iter().any(|part| self.branches[*place].has(part));
+                let columns = (0..self.branches.len()).filter(is_own).map(|place| column(&currency_column(place)));
+                Some(is_sole(call("coalesce", columns.chain([null()]))).or_else(boolean(true)))
             }
-            Some(of) => Some(format!("count({of}) = 0 or count({of}) = count(*) and min({of}) = max({of})")),
-            None => self.lacking_rates(&measure.formula, None).map(|count| format!("{count} = 0")),
+            Some(of) => {
+                let count = || call("count", [of.clone()]);
+                Some(count().equals(number(0)).or(count().equals(count_rows()).and(is_sole(of.clone()))))
+            }
+            None => self.lacking_rates(&measure.formula, None).map(|count| count.equals(number(0))),
         }
     }
 }
 
-fn own_value(part: &Part) -> String {
-    if part.is_converted() { format!("{} * {RATE}", part.argument) } else { part.argument.clone() }
-}
-
-fn own_lack(part: &Part) -> String {
-    format!("case when {RATE} is null and {} <> 0 then 1 end", part.argument)
-}
-
-/// A sum of no rows is zero.
-pub fn aggregate(function: Function, argument: &str, condition: Option<&str>) -> String {
-    let filter = condition.map(|condition| format!(" filter (where {condition})")).unwrap_or_default();
-    match function {
-        Function::Sum => format!("coalesce(sum({argument}){filter}, 0)"),
-        Function::CountDistinct => format!("count(distinct {argument}){filter}"),
-        other => format!("{}({argument}){filter}", other.as_str()),
-    }
+fn currency_column(branch: usize) -> String {
+    format!("currency {branch}")
 }

@@ -15,10 +15,10 @@ use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
-use super::select::{literal, quoted};
 use super::{amounts, view_columns};
 use crate::relational::{RelationalPlan, view_plan};
 use crate::sql::amounts::MINOR_UNIT;
+use crate::sql::builder::{SqlExpr, call, column, text};
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 
 #[derive(Debug, Clone)]
@@ -32,9 +32,10 @@ pub struct MeasureSource {
     pub columns: Vec<ColumnKind>,
     /// The same as 0.3.0 guessed it, by the types of what a view computes. `None`: there is no difference.
     guessed_columns: Option<Vec<ColumnKind>>,
-    pub time: String,
-    /// Only rows for which this SQL is true belong to it.
-    pub filter: Option<String>,
+    /// `None`: its rows are only the present state.
+    pub time: Option<String>,
+    /// Only rows for which this is true belong to it.
+    pub filter: Option<SqlExpr>,
     pub dimensions: Vec<Dimension>,
     pub owner: Option<String>,
     pub currency: SourceCurrency,
@@ -56,7 +57,9 @@ pub enum SourceClocks {
     Own,
     /// Anyone's: it is a table's timestamp.
     Instants,
-    /// It is a table's date, which has no zone.
+    /// Likewise, but its rows are those of a metric with `zone_by`. So they need their merchant's zone.
+    InstantsOfOwn,
+    /// It is a table's date, which has no zone, or there is none.
     Dates,
     /// A metric or a view has cut it by the cluster's.
     Cluster,
@@ -140,7 +143,7 @@ impl MeasureSource {
             tables: own.iter().map(|table| (table.window, table.name.to_string())).collect(),
             columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, catalog)).collect(),
             guessed_columns: None,
-            time: WINDOW_START.into(),
+            time: Some(WINDOW_START.into()),
             filter: None,
             dimensions: schema.fields()[1..=metric.group.len()].iter().map(|field| Dimension::of(field)).collect(),
             owner: owner_of(rows),
@@ -160,24 +163,25 @@ impl MeasureSource {
 
     /// For what the metric's own rows cannot tell. It offers no more groups than the metric does, beside the currency.
     pub fn of_rows_of(metric: &Metric, catalog: &Catalog) -> Result<Self, String> {
-        if metric.zone_by.is_some() {
-            return Err("it needs the table's rows, whose days do not go by the metric's zone_by".into());
+        let own = Self::of_metric(metric, catalog);
+        let mut rows = Self::of_table(&metric.table, catalog)?;
+        if metric.zone_by.is_some() && rows.clocks == SourceClocks::Instants {
+            rows.clocks = SourceClocks::InstantsOfOwn;
         }
-        let (own, mut rows) = (Self::of_metric(metric, catalog), Self::of_table(&metric.table, catalog)?);
         let is_currency = |it: &Dimension| rows.currency == SourceCurrency::Column(it.name.clone());
         let dimensions = rows.dimensions.iter().filter(|it| own.dimensions.contains(it) || is_currency(it));
         rows.dimensions = dimensions.cloned().collect();
         let rows_of = Some(own.read_as().to_owned());
-        Ok(Self { name: own.name, filter: metric.filter_text.clone(), rows_of, ..rows })
+        let filter = metric.filter_text.as_deref().map(parse_whole).transpose().map_err(|error| error.message)?;
+        Ok(Self { name: own.name, filter: filter.map(SqlExpr::from), rows_of, ..rows })
     }
 
     pub fn of_table(table: &Table, catalog: &Catalog) -> Result<Self, String> {
         let name = table.present_name.to_string();
-        let rows = catalog.row_table(&name).filter(|_| table.has_time());
-        let rows = rows.ok_or_else(|| format!("table '{name}' has no time; use a view that joins it to one"))?;
+        let rows = catalog.row_table(&name).ok_or_else(|| format!("the rows of '{name}' cannot be read"))?;
         let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
-        let (time, owner) = (rows.schema.field(0), owner_of(table));
-        Ok(Self::of_relation(&name, (rows.schema.clone(), columns), time, owner, catalog))
+        let time = table.has_time().then_some(0);
+        Ok(Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog))
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -190,20 +194,20 @@ impl MeasureSource {
         let times: Vec<_> = (0..origins.len()).filter(is_time).filter(|it| !view.metric || is_window(it)).collect();
         let names = || times.iter().map(|place| schema.field(*place).name().as_str());
         let time = match (time, times.as_slice()) {
-            (None, [sole]) => Some(*sole),
-            (None, []) => return Err(format!("the view '{name}' has no column with a time")),
+            (None, [] | [_]) => times.first().copied(),
             (None, _) => {
                 return Err(format!("say by `time` which column of '{name}' has the day{}", advice("", names())));
             }
-            (Some(time), _) => names().position(|it| it.eq_ignore_ascii_case(time)).map(|at| times[at]),
+            (Some(time), _) => match names().position(|it| it.eq_ignore_ascii_case(time)) {
+                Some(at) => Some(times[at]),
+                None => return Err(format!("`time` must be a time of the view '{name}'{}", advice("", names()))),
+            },
         };
-        let time = time.ok_or_else(|| format!("`time` must be a time of the view '{name}'{}", advice("", names())))?;
         let guessed = guessed_kinds(&plan, catalog);
         let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
-        let mut source =
-            Self::of_relation(name, (schema.clone(), columns), schema.field(time), view.owner.clone(), catalog);
+        let mut source = Self::of_relation(name, schema.clone(), columns, time, view.owner.clone(), catalog);
         source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
-        if origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows()) {
+        if time.is_some_and(|time| origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows())) {
             source.clocks = SourceClocks::Cluster;
         }
         for table in plan.scans().map(|scan| &scan.table) {
@@ -221,25 +225,22 @@ impl MeasureSource {
 
     fn of_relation(
         name: &str,
-        (schema, columns): (SchemaRef, Vec<ColumnKind>),
-        time: &Field,
+        schema: SchemaRef,
+        columns: Vec<ColumnKind>,
+        time: Option<usize>,
         owner: Option<String>,
         catalog: &Catalog,
     ) -> Self {
-        let window = if *time.data_type() == DataType::Date32 { WindowKind::Day } else { WindowKind::Minute };
-        let is_dimension = |field: &&Arc<Field>| {
-            field.name() != time.name()
-                && !field.name().eq_ignore_ascii_case(WINDOW_START)
-                && !holdfast_model::schema::is_hidden_field(field.name())
-                && *field.data_type() != DataType::Float64
-        };
+        let is_by_day = time.is_some_and(|time| *schema.field(time).data_type() == DataType::Date32);
+        let window = if is_by_day { WindowKind::Day } else { WindowKind::Minute };
+        let time = time.map(|time| schema.field(time).name().clone());
+        let is_dimension = |field: &&Arc<Field>| can_group_by(field, time.as_deref());
         let currency = catalog.money().currency_field(&schema).map(|place| schema.field(place).name().clone());
         Self {
             name: name.to_owned(),
             tables: vec![(window, name.to_owned())],
             columns,
             guessed_columns: None,
-            time: time.name().clone(),
             filter: None,
             dimensions: schema.fields().iter().filter(is_dimension).map(|field| Dimension::of(field)).collect(),
             owner,
@@ -248,7 +249,8 @@ impl MeasureSource {
             metric: None,
             rows_of: None,
             row_count: None,
-            clocks: if window == WindowKind::Day { SourceClocks::Dates } else { SourceClocks::Instants },
+            clocks: if is_by_day || time.is_none() { SourceClocks::Dates } else { SourceClocks::Instants },
+            time,
             schema,
         }
     }
@@ -270,15 +272,15 @@ impl MeasureSource {
         Self { columns: self.columns.iter().zip(guessed).map(kind).collect(), ..self }
     }
 
-    /// SQL: the worth of a minor unit in each row. `fixed`: the currency of all rows, if the definition names one.
-    pub fn minor_unit(&self, fixed: Option<&str>, catalog: &Catalog) -> Result<String, String> {
+    /// The worth of a minor unit in each row. `fixed`: the currency of all rows, if the definition names one.
+    pub fn minor_unit(&self, fixed: Option<&str>, catalog: &Catalog) -> Result<SqlExpr, String> {
         let is_text = |column| self.schema.field_with_name(column).is_ok_and(|it| *it.data_type() == DataType::Utf8);
         let code = match (fixed, self.currency_column()) {
-            (None, Some(column)) if is_text(column) => format!("coalesce({}, '')", quoted(column)),
+            (None, Some(name)) if is_text(name) => column(name).or_else(text("")),
             (None, Some(column)) => return Err(format!("minor units need a code such as EUR in '{column}'")),
-            _ => literal(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
+            _ => text(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
         };
-        Ok(format!("{MINOR_UNIT}({code})"))
+        Ok(call(MINOR_UNIT, [code]))
     }
 
     /// Of a metric or a metric view: is this aggregate the same whatever the length of its windows?
@@ -305,6 +307,24 @@ impl MeasureSource {
         self.tables.iter().rfind(|(window, _)| fits(*window))
     }
 
+    /// A metric without its longer windows, so that the days of any zone with the same hours can be made of it.
+    pub fn by_its_hours(&self) -> Option<Self> {
+        let tables: Vec<_> = self.tables.iter().filter(|(window, _)| *window <= WindowKind::Hour).cloned().collect();
+        (self.is_metric && !tables.is_empty()).then(|| Self { tables, clocks: SourceClocks::Instants, ..self.clone() })
+    }
+
+    /// A dimension, or any other such column of a metric's rows.
+    pub fn column(&self, name: &str) -> Option<Dimension> {
+        let field = self.schema.field(place_of(name, &self.schema)?);
+        let found = Dimension::of(field);
+        let is_of_rows = self.rows_of.is_some() && can_group_by(field, self.time.as_deref());
+        (is_of_rows || self.dimensions.contains(&found)).then_some(found)
+    }
+
+    pub fn is_date(&self, column: &str) -> bool {
+        self.schema.field_with_name(column).is_ok_and(|it| *it.data_type() == DataType::Date32)
+    }
+
     /// Whoever may read this table may read all of the source.
     pub fn read_as(&self) -> &str {
         &self.tables[0].1
@@ -324,6 +344,13 @@ impl Dimension {
 pub fn shared_dimensions<'a>(sources: &[&'a Arc<MeasureSource>]) -> Vec<&'a Dimension> {
     let first = sources.first().into_iter().flat_map(|&source| &source.dimensions);
     first.filter(|dimension| sources.iter().all(|source| source.dimensions.contains(dimension))).collect()
+}
+
+fn can_group_by(field: &Field, time: Option<&str>) -> bool {
+    Some(field.name().as_str()) != time
+        && !field.name().eq_ignore_ascii_case(WINDOW_START)
+        && !holdfast_model::schema::is_hidden_field(field.name())
+        && *field.data_type() != DataType::Float64
 }
 
 fn owner_of(table: &Table) -> Option<String> {

@@ -14,7 +14,7 @@ use sqlparser::tokenizer::{Span, TokenWithSpan};
 use super::expansion::{Expansion, ExpansionInput, NullNote, table_name};
 use super::null_visibility::NullVisibility;
 use super::query_names::{BoundNames, KeptName};
-use super::select::{MeasureSelect, quoted};
+use super::select::MeasureSelect;
 use super::table_use::{CallForm, Certainty, MeasureCall, Mention, Projection, TableUse};
 use super::{Measure, listing};
 use crate::QueryError;
@@ -22,13 +22,14 @@ use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
 use crate::quality::add_new;
 use crate::relational::budget::allow;
-use crate::relational::trees::{has_part, written};
+use crate::relational::trees::has_part;
+use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, call, column, null, number};
 use crate::sql::tree_edits::{ColumnNaming, StrayNames, TreeEdit, TreeEdits, too_much};
 
 /// Each makes the tree larger by all that it stands for.
 const MOST_USES: usize = 200;
 /// Numbers the rows behind one row of the table.
-const ROW_NUMBER: &str = "\"row behind\"";
+const ROW_NUMBER: &str = "row behind";
 /// For the columns that a subquery passes on to the measures around it.
 const PASSED: &str = "passed ";
 
@@ -106,21 +107,21 @@ impl<'a> TableEditor<'a> {
 
     fn take_as_plain_sum(&mut self, call: &MeasureCall) {
         let measure = self.measure_of(call);
-        self.doubtful_sums.extend((!measure.formula.adds_up()).then_some(call.place));
+        self.doubtful_sums.extend((!measure.formula.adds_up_over_time()).then_some(call.place));
         if measure.may_be_unknown() {
             self.result.nulls = NullVisibility::Hidden;
         }
     }
 
     fn table(&mut self, table: &TableUse) -> Result<(), SqlError> {
-        let sql = if !table.calls.is_empty() && !self.has_plain_sums(table) {
+        let rows = if !table.calls.is_empty() && !self.has_plain_sums(table) {
             self.rows_behind(table)?
         } else if let Some(projection) = table.projection.as_ref().filter(|it| self.can_pass_through(table, it)) {
             self.rows_passed_on(table, projection)?
         } else {
             self.one_row_each(table)?
         };
-        self.add(table.place, TreeEdit::Table { sql, name: table.name.clone() })
+        self.add(table.place, TreeEdit::Table { table: rows, name: table.name.clone() })
     }
 
     fn select(&mut self, table: &TableUse, measures: &[&'a Measure]) -> Result<MeasureSelect<'a>, SqlError> {
@@ -129,6 +130,11 @@ impl<'a> TableEditor<'a> {
             return Err(
                 self.error(table.place, format!("the measure '{name}' has no windows that fit into one {grain}"))
             );
+        }
+        if let Some(Measure { name, .. }) = measures.iter().find(|it| it.needs_zone()) {
+            let message =
+                format!("the measure '{name}' needs a merchant's zone: ask /api/v1/measures, with `timezone`");
+            return Err(self.error(table.place, message));
         }
         for Mention { name, .. } in self.sure_groups(table, measures) {
             if let Some(lacking) = measures.iter().find(|it| it.dimension(&name.value).is_none()) {
@@ -180,15 +186,22 @@ impl<'a> TableEditor<'a> {
         }
     }
 
-    fn value(&self, select: &MeasureSelect<'_>, measure: &Measure) -> String {
+    fn value(&self, select: &MeasureSelect<'_>, measure: &Measure) -> SqlExpr {
         let is_strict = self.input.guards.unknown_values && self.result.nulls != NullVisibility::Shown;
         if is_strict { select.strictly_checked(measure) } else { select.checked(measure) }
     }
 
     /// For a `select` that has `measure(x)`.
-    fn rows_behind(&mut self, table: &TableUse) -> Result<String, SqlError> {
+    fn rows_behind(&mut self, table: &TableUse) -> Result<SqlTable, SqlError> {
         let measures: Vec<_> = table.calls.iter().map(|call| self.measure_of(call)).collect();
         self.refuse_bare_measures(table, &measures)?;
+        if let Some(call) = table.calls.iter().find(|it| self.measure_of(it).formula.has_level() && !table.is_by_window)
+        {
+            let name = &self.measure_of(call).name;
+            let message =
+                format!("'{name}' is a level, with a value for each window: group by window_start, or choose one by =");
+            return Err(self.error(call.place, message));
+        }
         let mut select = self.select(table, &measures)?;
         let mut groups = named_groups(table, &select, &measures);
         let is_joined = table.joined_columns.is_some();
@@ -203,13 +216,13 @@ impl<'a> TableEditor<'a> {
         }
         // Rows with equal keys meet the same joins and conditions, so the first can stand for all. An outer join may have none.
         for place in &table.counting {
-            self.add(*place, TreeEdit::Filter(format!("coalesce({ROW_NUMBER}, 1) = 1")))?;
+            self.add(*place, TreeEdit::Filter(Box::new(column(ROW_NUMBER).or_else(number(1)).equals(number(1)))))?;
         }
         let owner = owner(&select, &measures);
         let keys = key_list(named_groups(table, &select, &[]).into_iter().chain(owner));
         add_new(&mut groups, owner);
-        let relation = select.relation(&groups);
-        Ok(format!("(select *, row_number() over (partition by {keys}) as {ROW_NUMBER} from {relation} as measured)"))
+        let place = call("row_number", []).over(keys.into_iter().map(column).collect(), Vec::new());
+        Ok(SqlSelect::all_and([place.named(ROW_NUMBER)], select.relation(&groups)).into_table())
     }
 
     /// Among the rows behind measures, such a name would mean a column of their source, or nothing.
@@ -243,43 +256,43 @@ impl<'a> TableEditor<'a> {
             (Some(note), Some(column)) => self.result.notes_on_nulls.push(NullNote { column: column.clone(), note }),
             (note, _) => self.note(note),
         }
-        let mut sql = self.value(select, measure);
+        let mut value = self.value(select, measure);
         // Around a subquery it keeps the type of a plain sum.
         if columns == ColumnNaming::Prefixed(PASSED) && measure.formula.is_whole_number() {
-            sql = format!("cast({sql} as decimal(38,0))");
+            value = value.cast(SqlType::Decimal { digits: 38, scale: 0 });
         }
-        self.add(call.place, TreeEdit::Value { sql, columns })
+        self.add(call.place, TreeEdit::Value { value: Box::new(value), columns })
     }
 
     /// Can the sums around a subquery be computed from the rows behind their measures, and is that needed?
     fn can_pass_through(&self, table: &TableUse, projection: &Projection) -> bool {
         let is_item = |it: &&Mention| projection.items.iter().any(|item| item.span == it.name.span);
         projection.sums.iter().any(|sum| !self.measure_of(sum).formula.adds_up())
+            && projection.sums.iter().all(|sum| !self.measure_of(sum).formula.has_level())
             && self.bare_measures(table).iter().all(is_item)
     }
 
     /// For a subquery whose measures are only summed, as BI tools write it. Those sums mean `measure(x)`, too.
-    fn rows_passed_on(&mut self, table: &TableUse, projection: &Projection) -> Result<String, SqlError> {
+    fn rows_passed_on(&mut self, table: &TableUse, projection: &Projection) -> Result<SqlTable, SqlError> {
         let measures = self.selected_measures(table);
         let select = self.select(table, &measures)?.into_subquery();
         for Mention { name, .. } in self.bare_measures(table) {
             self.add(name.span, TreeEdit::Name(name.value.clone()))?;
-            self.add(name.span, TreeEdit::Value { sql: "null".into(), columns: ColumnNaming::Plain })?;
+            self.add(name.span, TreeEdit::Value { value: Box::new(null()), columns: ColumnNaming::Plain })?;
         }
         let mut items = Vec::new();
         for sum in &projection.sums {
             self.doubtful_sums.retain(|place| *place != sum.place);
             self.call(sum, &select, ColumnNaming::Prefixed(PASSED))?;
-            has_part(&mut written(&select.checked(self.measure_of(sum))), &mut |part| {
+            has_part(&mut select.checked(self.measure_of(sum)).into(), &mut |part| {
                 if let Expr::Identifier(name) = part {
-                    let passed = quoted(&format!("{PASSED}{}", name.value));
-                    add_new(&mut items, [format!("{} as {passed}", quoted(&name.value))]);
+                    add_new(&mut items, [column(&name.value).named(&format!("{PASSED}{}", name.value))]);
                 }
                 false
             });
         }
         if !items.is_empty() {
-            self.add(projection.place, TreeEdit::Items(items.join(", ")))?;
+            self.add(projection.place, TreeEdit::Items(items))?;
         }
         let mut groups = named_groups(table, &select, &measures);
         add_new(&mut groups, owner(&select, &measures));
@@ -308,7 +321,7 @@ impl<'a> TableEditor<'a> {
         if fitting.is_empty() { listed } else { fitting }
     }
 
-    fn one_row_each(&mut self, table: &TableUse) -> Result<String, SqlError> {
+    fn one_row_each(&mut self, table: &TableUse) -> Result<SqlTable, SqlError> {
         let grain = table.grain;
         let mut measures = self.selected_measures(table);
         self.result.is_ambiguous |= measures.iter().any(|measure| measure.is_ambiguous());
@@ -324,18 +337,18 @@ impl<'a> TableEditor<'a> {
         add_new(&mut groups, owner(&select, &measures));
         groups.retain(|name| self.measure(name).is_none());
         measures.iter().for_each(|measure| self.note(note_on_nulls(measure)));
-        let unsummable: Vec<_> = measures.iter().filter(|it| !it.formula.adds_up()).map(|it| &*it.name).collect();
+        let unsummable: Vec<_> =
+            measures.iter().filter(|it| !it.formula.adds_up_over_time()).map(|it| &*it.name).collect();
         if !unsummable.is_empty() {
             let names = unsummable.join(", ");
             let table = table_name(grain);
             let note = format!("do not add up {names} over rows of {table}; select measure(…) from it, for any group");
             self.note(Some(noted(note)));
         }
-        let values = measures.iter().map(|it| format!("{} as {}", self.value(&select, it), quoted(&it.name)));
-        let values = values.collect::<Vec<_>>().join(", ");
+        let values = measures.iter().map(|it| self.value(&select, it).named(&it.name));
         let keys = key_list(groups.iter().copied());
-        let relation = select.relation(&groups);
-        Ok(format!("(select {keys}, {values} from {relation} as measured group by {keys})"))
+        let items = keys.iter().map(|key| column(key).named(key)).chain(values);
+        Ok(SqlSelect::new(items, select.relation(&groups)).group_by(0..keys.len()).into_table())
     }
 }
 
@@ -354,10 +367,10 @@ fn owner<'a>(select: &MeasureSelect<'a>, measures: &[&Measure]) -> Option<&'a st
 }
 
 /// With the window first.
-fn key_list<'a>(groups: impl Iterator<Item = &'a str>) -> String {
-    let mut keys = vec![quoted(WINDOW_START)];
-    add_new(&mut keys, groups.map(quoted));
-    keys.join(", ")
+fn key_list<'a>(groups: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut keys = vec![WINDOW_START];
+    add_new(&mut keys, groups);
+    keys
 }
 
 /// It names only measures that the caller may read, and their groups.

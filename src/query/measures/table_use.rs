@@ -17,6 +17,8 @@ pub struct TableUse {
     /// Of the other tables in its `select`. `None`: it is alone there.
     pub joined_columns: Option<Vec<String>>,
     pub has_star: bool,
+    /// Each group of its `select` is within one window.
+    pub is_by_window: bool,
     pub calls: Vec<MeasureCall>,
     /// Outside of `calls`.
     pub mentions: Vec<Mention>,
@@ -34,6 +36,7 @@ impl TableUse {
             name,
             joined_columns: None,
             has_star: false,
+            is_by_window: false,
             calls: Vec::new(),
             mentions: Vec::new(),
             counting: Vec::new(),

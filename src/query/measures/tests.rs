@@ -4,7 +4,6 @@ use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::window::Calendar;
 
 use super::*;
-use crate::dashboards::definition::add_to;
 
 pub(super) const SHOP: &str = r#"
 [[table]]
@@ -44,7 +43,7 @@ pub(super) fn catalog(more: &str) -> Result<Catalog, DefinitionMistake> {
     let mut catalog = Catalog::new(&all.tables, &all.metrics, Calendar::utc()).expect("tables and metrics");
     catalog.present_with(all.presentation());
     all.views.into_iter().for_each(|view| catalog.add_view(view).expect("a view"));
-    add_to(&mut catalog).map(|()| catalog)
+    add_to(&mut catalog).map(|_| catalog)
 }
 
 fn measure(more: &str, name: &str) -> Arc<Measure> {
@@ -93,7 +92,6 @@ fn an_aggregate_that_would_depend_on_a_metrics_windows_is_computed_from_the_rows
 
 #[test]
 fn a_definition_that_would_give_a_wrong_number_is_refused_at_its_key() {
-    let tile = |keys: &str| format!("[[dashboard]]\nname = 'd'\ntiles = [{{ series = 'sold.n' }}, {{ {keys} }}]");
     let value = |keys: &str| format!("[measure]\nm = {{ {keys} }}");
     for (more, path, part) in [
         (value("from = 'sold', value = 'sum(buyers)'"), "measure.m.value", "cannot be combined"),
@@ -110,18 +108,27 @@ fn a_definition_that_would_give_a_wrong_number_is_refused_at_its_key() {
         (value("value = 'm + 1'"), "measure.m.value", "defined by itself"),
         (value("value = 'sold.prize'"), "measure.m.value", "did you mean 'sold.price'"),
         (value("from = 'line', value = 'count(*)'"), "measure.m.from", "did you mean 'lines'"),
-        (value("from = 'rates', value = 'count(*)'"), "measure.m.from", "has no time"),
+        (value("from = 'rates', value = 'balance(count(*))'"), "measure.m.value", "has no time"),
+        (value("value = 'rolling(balance(sold.n), 7)'"), "measure.m.value", "another level"),
+        (value("value = 'rolling(sold.n, 0)'"), "measure.m.value", "1 to 366 days"),
+        (value("value = 'open(sold.n, kind)'"), "measure.m.value", "time at which a row is closed"),
+        (value("value = 'new(sold.price)'"), "measure.m.value", "say who is new"),
+        (value("from = 'sales', value = 'returning(max(price), buyer)'"), "measure.m.value", "sums, counts"),
+        (value("from = 'sales', value = 'median(kind)'"), "measure.m.value", "needs numbers"),
         ("[money]\nrates = 'rates'".into(), "money.rates", "need `currency`"),
         ("[money]\ncurrency = 'EUR'\nrates = 'sales'".into(), "money.rates", "no owner"),
-        ("[dimension]\nkind = { names = 'rates.rate' }".into(), "dimension.kind.names", "single column"),
-        (tile("breakdown = 'sold.buyers', by = 'buyer'"), "dashboard.0.tiles.1", "cannot be split by 'buyer'"),
-        (tile("series = 'sold.n', cohorts = 'sold.buyers'"), "dashboard.0.tiles.1", "a tile has one of"),
-        (tile("series = 'sold.n', limit = 3"), "dashboard.0.tiles.1", "`limit`"),
-        (tile("cohorts = 'sold.n'"), "dashboard.0.tiles.1", "count(distinct"),
-        (tile("funnel = ['sold.n', 'sold.price']"), "dashboard.0.tiles.1", "several currencies"),
-        (tile("rows = 'lines', columns = ['byer']"), "dashboard.0.tiles.1", "did you mean 'buyer'"),
     ] {
         let mistake = catalog(&more).expect_err(&more);
         assert!(mistake.path.join(".") == path && mistake.reason.contains(part), "{more}: {mistake:?}");
     }
+}
+
+#[test]
+fn a_metrics_measure_reads_its_rows_only_for_a_column_or_clocks_that_the_metric_lacks() {
+    let price = measure("", "sold.price");
+    let reads = |measure: Measure| measure.sources()[0].read_as().to_owned();
+    assert_eq!(price.with_columns(&["kind"]).map(reads).as_deref(), Some("sold_day"));
+    assert_eq!(price.with_columns(&["kind", "buyer"]).map(reads).as_deref(), Some("sales"));
+    assert!(price.with_columns(&["nonsense"]).is_none() && price.dimension("buyer").is_none());
+    assert_eq!(reads(price.by_other_clocks(true)), "sales");
 }

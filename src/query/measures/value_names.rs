@@ -140,8 +140,9 @@ impl NameResolver<'_> {
             }
         };
         self.scope().aggregate = outside;
-        let is_unsummable =
-            |(measure, reach): (&usize, &Reach)| *reach == Reach::Itself && !self.readable[*measure].formula.adds_up();
+        let is_unsummable = |(measure, reach): (&usize, &Reach)| {
+            *reach == Reach::Itself && !self.readable[*measure].formula.adds_up_over_time()
+        };
         if name == "sum" && all.0.iter().any(is_unsummable) {
             self.found.doubtful_sums.push(place);
         }
@@ -323,7 +324,7 @@ fn dotted(names: &[Ident]) -> String {
     names.iter().map(|name| name.value.as_str()).collect::<Vec<_>>().join(".")
 }
 
-fn is_constant(expr: &mut Expr) -> bool {
+pub fn is_constant(expr: &mut Expr) -> bool {
     !has_part(expr, &mut |part| matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_)))
 }
 

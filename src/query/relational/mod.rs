@@ -38,6 +38,7 @@ use sqlparser::tokenizer::{Span, TokenWithSpan};
 
 use super::QueryError;
 use super::lookups::metric_view::MetricView;
+use super::sql::built_query::BuiltQuery;
 use super::sql::normalised_sql::{NormalisedSql, TextLimits};
 use super::sql::parse::{SelectClauses, SelectItem};
 use super::sql::plan::QueryPlan;
@@ -49,6 +50,7 @@ use columns::QueryColumns;
 use plan::{PlanNode, PlanOperator, Relation, TableScan};
 use pushdown::Pushdown;
 use scalar::ScalarCompiler;
+use syntax::ParsedQuery;
 
 /// For the texts of views. They are the same on all nodes, whatever their settings.
 const VIEW_LIMITS: TextLimits = TextLimits { tokens: 2_000, nesting: 40 };
@@ -61,7 +63,24 @@ pub struct PlanningInput<'a> {
     pub limit: &'a dyn WorkLimit,
     /// The text is a view's.
     pub is_of_view: bool,
+    /// holdfast has built the query, so it may join the exchange rates.
+    pub is_built: bool,
     pub width: QuotientWidth,
+}
+
+impl<'a> PlanningInput<'a> {
+    fn of_definition(catalog: &'a Catalog, caller: &'a Caller) -> Self {
+        Self {
+            catalog,
+            caller,
+            limits: VIEW_LIMITS,
+            now_us: 0,
+            limit: &Unlimited,
+            is_of_view: true,
+            is_built: false,
+            width: QuotientWidth::default(),
+        }
+    }
 }
 
 /// The plan of one query for one caller. It needs a stack of `PLANNER_STACK_BYTES`.
@@ -77,6 +96,9 @@ pub struct RelationalPlan {
 impl RelationalPlan {
     /// Literals are typed as in single-table queries: as parameters, unless planning needs their values.
     pub fn new(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
+        if sql.built.is_some() {
+            return Self::as_written(text, sql, input);
+        }
         // The parser would take a text for a name, too, but no placeholder.
         sql.with_parameters().map(|tokens| syntax::parse(text, tokens, input.limits.nesting)).transpose()?;
         let collation = input.catalog.collation();
@@ -94,12 +116,20 @@ impl RelationalPlan {
     }
 
     pub fn as_written(text: &str, sql: &NormalisedSql, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
+        if let Some(built) = &sql.built {
+            return Self::of_built(built, input);
+        }
         let edits = sql.edits.as_deref();
         let plan = Self::of_tokens(text, sql.tokens.clone(), edits, Vec::new(), input, input.catalog.collation());
         plan.map_err(|error| match edits {
             Some(edits) => edits.reworded(error, text),
             None => error,
         })
+    }
+
+    fn of_built(built: &BuiltQuery, input: &PlanningInput<'_>) -> Result<Self, QueryError> {
+        let parsed = ParsedQuery { query: Box::new(built.tree.clone()), is_explain: false };
+        Self::of_tree(&built.text, parsed, Vec::new(), input, input.catalog.collation())
     }
 
     fn of_tokens(
@@ -112,6 +142,16 @@ impl RelationalPlan {
     ) -> Result<Self, QueryError> {
         let mut parsed = syntax::parse(text, tokens, input.limits.nesting)?;
         edits.map(|edits| edits.apply(&mut parsed.query, text, input.limits)).transpose()?;
+        Self::of_tree(text, parsed, params, input, collation)
+    }
+
+    fn of_tree(
+        text: &str,
+        parsed: ParsedQuery,
+        params: Vec<ArrayRef>,
+        input: &PlanningInput<'_>,
+        collation: Collation,
+    ) -> Result<Self, QueryError> {
         let context = &EvaluationContext::new(&params, input.now_us, input.catalog.calendar()).within(input.limit);
         let types = types_of(&params);
         let (mut result, mut facts) = bind::bind(text, *parsed.query, input, (context, &types), collation)?;
@@ -234,20 +274,19 @@ pub fn view_schema(view: &View, catalog: &Catalog) -> Result<SchemaRef, QueryErr
     })
 }
 
+/// Checks a query that was built of definitions, and gives its columns.
+pub fn built_schema(built: &BuiltQuery, catalog: &Catalog) -> Result<SchemaRef, QueryError> {
+    let caller = Caller::local();
+    let input = PlanningInput::of_definition(catalog, &caller);
+    stacker::grow(PLANNER_STACK_BYTES, || Ok(RelationalPlan::of_built(built, &input)?.schema()))
+}
+
 /// For a caller who may read everything. It needs a stack of `PLANNER_STACK_BYTES`.
 pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, QueryError> {
     let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
     let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
     let caller = Caller::local();
-    let input = PlanningInput {
-        catalog,
-        caller: &caller,
-        limits: VIEW_LIMITS,
-        now_us: 0,
-        limit: &Unlimited,
-        is_of_view: true,
-        width: QuotientWidth::default(),
-    };
+    let input = PlanningInput::of_definition(catalog, &caller);
     let collation = collation_within(view, catalog.collation());
     let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, None, Vec::new(), &input, collation)?;
     if view.converts.is_some() {

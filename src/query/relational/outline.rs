@@ -65,13 +65,21 @@ pub fn with_outline<T>(
     look: impl FnOnce(&RelationalPlan, Vec<PlannedRead>) -> T,
 ) -> Result<T, QueryError> {
     let expanded = plans.expanded(sql.into(), caller, MeasureGuards::default(), limit)?;
-    let edited = EditedText { written: sql.into(), edits: expanded.as_ref().map(|it| &it.edits) };
+    let edited = EditedText { written: sql.into(), edits: expanded.as_ref().map(|it| &it.edits), built: None };
     allow(limit, WorkStep::parsing(edited.size()))?;
     let text: Arc<str> = sql.into();
     let catalog = plans.catalog();
     let limits = plans.limits;
-    let input =
-        PlanningInput { catalog, caller, limits, now_us: now_ms * 1_000, limit, is_of_view: false, width: plans.width };
+    let input = PlanningInput {
+        catalog,
+        caller,
+        limits,
+        now_us: now_ms * 1_000,
+        limit,
+        is_of_view: false,
+        is_built: false,
+        width: plans.width,
+    };
     stacker::grow(PLANNER_STACK_BYTES, || {
         let sql = NormalisedSql::of_edited(edited, limits)?;
         let (plan, form) = (RelationalPlan::new(&text, &sql, &input)?, QueryForm::of(&sql));

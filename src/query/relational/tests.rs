@@ -63,6 +63,7 @@ impl Numbers {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
+            is_built: false,
             width: Default::default(),
         };
         stacker::grow(PLANNER_STACK_BYTES, || {
@@ -153,6 +154,7 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
+            is_built: false,
             width: Default::default(),
         };
         let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, VIEW_LIMITS).unwrap(), &input).unwrap();

@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use super::offload_service::on_thread;
 use super::query_http::{caller_of, client_of, problem};
 use super::query_service::QueryService;
-use crate::dashboards::document::MeasureDocument;
+use crate::measures::document::MeasureDocument;
 use crate::measures::{Measure, Measures};
 use crate::sql::column_meaning::combined;
 use crate::sql::visible_tables::{self, VisibleTable};
@@ -135,8 +135,7 @@ pub async fn metrics_catalog(
     let _permit = service.pools.slots.acquire(client, service.now_ms()).map_err(|refusal| problem(refusal.into()))?;
     // Each view is planned, which other requests must not wait for.
     let share = service.pools.share(client, &caller);
-    let document =
-        on_thread(&share, move |_| CatalogDocument::of(plans.catalog(), &plans.dashboards().measures, &caller));
+    let document = on_thread(&share, move |_| CatalogDocument::of(plans.catalog(), plans.measures(), &caller));
     service.by_deadline(service.deadline(), document).await.map(web::Json).map_err(problem)
 }
 

@@ -61,7 +61,7 @@ impl WorkLimit for SliceLimit {
 }
 
 /// The limit of work on a thread of its own, and on those that this starts. It blocks until the query has what a step needs.
-pub(crate) struct ThreadLimit {
+pub struct ThreadLimit {
     share: Arc<QueryShare>,
     quick_turn: Mutex<Option<PoolPlace>>,
     began: Instant,
@@ -122,7 +122,7 @@ pub(crate) async fn compute<T: Send + 'static>(
 }
 
 /// Not on tokio's pool: a priority cannot be raised again, and ingestion must never wait for a pool that queries use.
-pub(crate) async fn on_thread<T: Send + 'static>(
+pub async fn on_thread<T: Send + 'static>(
     share: &Arc<QueryShare>,
     work: impl FnOnce(&Arc<ThreadLimit>) -> T + Send + 'static,
 ) -> Result<T, QueryError> {

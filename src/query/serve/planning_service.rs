@@ -39,7 +39,7 @@ pub async fn expanded(
     caller: &Arc<Caller>,
     guards: MeasureGuards,
 ) -> Result<Option<Expansion>, QueryError> {
-    if !may_name_measures(request.text.sql) {
+    if request.built.is_some() || !may_name_measures(request.text.sql) {
         return Ok(None);
     }
     let share = pools.share(request.client, caller);
@@ -62,9 +62,11 @@ pub async fn planned(
     let plans = plans.clone();
     let written = OwnedQueryText::from(text.written);
     let edits = text.edits.cloned();
+    let built = text.built.cloned();
     let caller = caller.clone();
     let planned = on_thread(share, move |limit| {
-        plan(&plans, EditedText { written: written.borrowed(), edits: edits.as_ref() }, &caller, started, &**limit)
+        let text = EditedText { written: written.borrowed(), edits: edits.as_ref(), built: built.as_ref() };
+        plan(&plans, text, &caller, started, &**limit)
     });
     Box::pin(planned).await?
 }
@@ -132,7 +134,8 @@ pub async fn columns_of(
             return Ok(rows.schema());
         }
         let expanded = plans.expanded(sql.as_str().into(), &caller, MeasureGuards::default(), limit)?;
-        let text = EditedText { written: sql.as_str().into(), edits: expanded.as_ref().map(|it| &it.edits) };
+        let text =
+            EditedText { written: sql.as_str().into(), edits: expanded.as_ref().map(|it| &it.edits), built: None };
         if let Some(prepared) = read_rights::shared_plan(plans.prepare_edited(text, limit), catalog, &caller)? {
             if prepared.plan.table.is_of_rows() && !caller.sees_rows {
                 return Err(QueryError::RowsForbidden);
@@ -149,6 +152,7 @@ pub async fn columns_of(
             now_us: now_ms * 1_000,
             limit,
             is_of_view: false,
+            is_built: false,
             width: plans.width,
         };
         stacker::grow(PLANNER_STACK_BYTES, || Ok(plan_text(text, &input)?.1.schema()))

@@ -55,6 +55,7 @@ use crate::read::reading::{PartitionRead, ReadRequirement};
 use crate::read::scan::cache::RowsCache;
 use crate::read::single_flight::SingleFlight;
 use crate::settings::Settings;
+use crate::sql::built_query::BuiltQuery;
 use crate::sql::cold_columns::cold_columns;
 use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::{PlanCache, PreparedQuery};
@@ -88,6 +89,8 @@ pub struct QueryDeps {
 #[derive(Debug, Clone, Copy)]
 pub struct QueryRequest<'a> {
     pub text: QueryText<'a>,
+    /// It is planned, and `text` is its printed form.
+    pub built: Option<&'a Arc<BuiltQuery>>,
     pub requirement: QualityRequirement,
     /// The answer must have what this ingest request brought.
     pub after: Option<&'a IngestToken>,
@@ -97,7 +100,11 @@ pub struct QueryRequest<'a> {
 impl<'a> QueryRequest<'a> {
     /// Without parameters, and of any quality.
     pub fn plain(sql: &'a str, client: ClientId) -> Self {
-        Self { text: sql.into(), requirement: QualityRequirement::default(), after: None, client }
+        Self { text: sql.into(), built: None, requirement: QualityRequirement::default(), after: None, client }
+    }
+
+    pub fn of_built(built: &'a Arc<BuiltQuery>, client: ClientId) -> Self {
+        Self { built: Some(built), ..Self::plain(&built.text, client) }
     }
 }
 
@@ -123,7 +130,7 @@ pub struct QueryService {
     pub(crate) lookups: LookupCopies,
     comparer: Arc<Comparer>,
     pub(crate) partitions: u16,
-    pub(crate) pools: Arc<QueryPools>,
+    pub pools: Arc<QueryPools>,
     /// For queries that read from hot.
     pub(crate) hot_slots: QuerySlots,
     pub(crate) commits: CommitChooser,
@@ -248,7 +255,7 @@ impl QueryService {
     }
 
     /// The plans for the definitions in force.
-    pub(crate) fn plans(&self) -> Arc<PlanCache> {
+    pub fn plans(&self) -> Arc<PlanCache> {
         let (catalog, plans) = (self.catalog(), read(&self.plans).clone());
         if Arc::ptr_eq(plans.catalog(), &catalog) {
             return plans;
@@ -267,7 +274,7 @@ impl QueryService {
         &self.unread
     }
 
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.reader.clock.now_ms()
     }
 
@@ -290,7 +297,7 @@ impl QueryService {
     }
 
     /// As `answer_for`, for one of several queries with one deadline.
-    pub(crate) async fn answer_by(
+    pub async fn answer_by(
         &self,
         request: QueryRequest<'_>,
         caller: &Arc<Caller>,
@@ -300,12 +307,12 @@ impl QueryService {
     }
 
     /// Of a request that begins now.
-    pub(crate) fn deadline(&self) -> Instant {
+    pub fn deadline(&self) -> Instant {
         instant() + self.settings().deadline.duration()
     }
 
     /// An `async fn` would hold `work` twice, and each caller would copy that.
-    pub(crate) fn by_deadline<T>(
+    pub fn by_deadline<T>(
         &self,
         deadline: Instant,
         work: impl Future<Output = Result<T, QueryError>>,
@@ -351,7 +358,7 @@ impl QueryService {
         let answer = pin!(async {
             match self.run_to_end(request, caller, started).await {
                 Err(error) if caller.has_list() => Err(read_rights::without_reason(error)),
-                Err(error @ (QueryError::Value(_) | QueryError::Overflow(_))) => {
+                Err(error @ (QueryError::Value(_) | QueryError::Overflow(_))) if request.built.is_none() => {
                     let share = self.pools.share(request.client, caller);
                     Err(planning_service::explained(&share, self.plans(), request.text, error).await)
                 }
@@ -374,7 +381,7 @@ impl QueryService {
         let share = self.pools.share(request.client, caller);
         // Boxed, since every query's future would have room for it otherwise.
         let join = || Box::pin(self.execute_relational(request, plans, caller, started, choices, &share));
-        let text = EditedText { written: request.text, edits: choices.edits };
+        let text = EditedText { written: request.text, edits: choices.edits, built: request.built };
         let mut query = match planning_service::planned(&share, plans, text, caller, started).await? {
             PlannedText::Listing(rows) => {
                 return Ok(DraftAnswer::new(rows, Quality::current((self.modes)(), started.now_ms), Vec::new()));

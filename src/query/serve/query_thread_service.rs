@@ -29,6 +29,7 @@ use crate::read::reading::PartitionRead;
 use crate::relational::budget::{WorkBudget, allow, stopped};
 use crate::relational::run::{RunLimits, run};
 use crate::relational::{PlanningInput, RelationalPlan, explain};
+use crate::sql::built_query::BuiltQuery;
 use crate::sql::normalised_sql::NormalisedSql;
 use crate::sql::parameters::QueryText;
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
@@ -42,6 +43,7 @@ pub struct QueryThread {
     pub sql: String,
     pub params: Option<String>,
     pub edits: Option<Arc<TreeEdits>>,
+    pub built: Option<Arc<BuiltQuery>>,
     pub catalog: Arc<Catalog>,
     pub caller: Arc<Caller>,
     pub reader: Arc<BlockReader>,
@@ -104,11 +106,13 @@ impl QueryThread {
             now_us: self.now_ms.saturating_mul(1_000),
             limit: &**limit,
             is_of_view: false,
+            is_built: self.built.is_some(),
             width: self.width,
         };
         stacker::grow(PLANNER_STACK_BYTES, || {
             let written = QueryText { sql: &self.sql, params: self.params.as_deref() };
-            let (sql, plan) = plan_text(EditedText { written, edits: self.edits.as_ref() }, &input)?;
+            let text = EditedText { written, edits: self.edits.as_ref(), built: self.built.as_ref() };
+            let (sql, plan) = plan_text(text, &input)?;
             self.compute(&sql, &plan, &input, limit).map_err(|error| match error {
                 QueryError::Overflow(_) if self.width.wider().is_some() => error,
                 // With the literals in their places, planning may find where the value is.

@@ -102,6 +102,7 @@ impl Attempt<'_> {
             sql: text.sql.to_owned(),
             params: text.params.map(str::to_owned),
             edits: self.choices.edits.cloned(),
+            built: self.request.built.cloned(),
             catalog: self.catalog.clone(),
             caller: self.caller.clone(),
             reader: service.reader.clone(),

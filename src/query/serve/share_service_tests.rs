@@ -3,15 +3,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use actix_web::{App, HttpMessage, test, web};
 use futures::poll;
-use holdfast_model::catalog::Catalog;
-use holdfast_model::dashboard::Presentation;
 use tokio::time::timeout;
 
 use super::*;
 use crate::QueryError;
-use crate::dashboards::dashboards_http;
 use crate::fixture::{World, row};
 use crate::serve::query_service::{QueryRequest, QueryResult};
 
@@ -114,28 +110,4 @@ async fn work_that_meets_its_deadline_stops_and_frees_its_turn() {
         let next = share(&world, 1);
         assert!(timeout(Duration::from_secs(60), next.take(ShareNeed::Room)).await.is_ok(), "{sql:.200}");
     }
-}
-
-#[actix_web::test]
-async fn a_dashboard_has_one_deadline_for_all_its_tiles() {
-    let tiles = (1..=20).map(|limit| format!("{{ ranking = 'gmv.gmv', by = 'channel', limit = {limit} }}"));
-    let dashboard = format!("name = 'many'\ntiles = [{}]", tiles.collect::<Vec<_>>().join(", "));
-    let world = World::new(|settings| settings.deadline.0 = 200);
-    let mut catalog = Catalog::clone(&world.catalog);
-    let dashboards = vec![toml::from_str(&dashboard).expect("a dashboard")];
-    catalog.present_with(Presentation { dashboards, ..Presentation::default() });
-    world.service.present.put(Arc::new(catalog));
-    let report = share(&world, 1);
-    report.take_turn().await;
-    let app = App::new().app_data(web::Data::new(world.service)).configure(dashboards_http::routes);
-    let app = test::init_service(app).await;
-    let request = test::TestRequest::get().uri("/api/v1/dashboards/many").to_request();
-    request.extensions_mut().insert(tenant(1));
-    let mut page = pin!(test::call_and_read_body(&app, request));
-    assert!(poll!(&mut page).is_pending());
-    // Most tiles have not begun when the deadline passes, and nothing is in their way after it.
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    drop(report);
-    let page = String::from_utf8(page.await.to_vec()).expect("JSON");
-    assert_eq!(page.matches("query-deadline").count(), 20, "{page}");
 }

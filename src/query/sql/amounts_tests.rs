@@ -157,6 +157,7 @@ fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<AnswerNote> {
         now_us: 0,
         limit: &Unlimited,
         is_of_view: false,
+        is_built: false,
         width: Default::default(),
     };
     let plan = RelationalPlan::new(sql, &NormalisedSql::of_any(sql, limits).unwrap(), &input).expect(sql);

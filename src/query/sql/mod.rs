@@ -3,6 +3,8 @@
 //! Invariant: whatever is not supported is an error that points at its position in the text.
 
 pub mod amounts;
+pub mod builder;
+pub mod built_query;
 pub mod catalog_listing;
 pub mod cold_columns;
 pub mod column_meaning;

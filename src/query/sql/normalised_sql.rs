@@ -15,6 +15,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
 
+use super::built_query::BuiltQuery;
 use super::parameters::{self, QueryText};
 use super::tree_edits::{EditedText, TreeEdits};
 use crate::settings::Settings;
@@ -46,6 +47,8 @@ pub struct NormalisedSql {
     pub literals: Vec<ArrayRef>,
     /// For the tree of `tokens`, if the text has measures. They are part of the shape.
     pub edits: Option<Arc<TreeEdits>>,
+    /// It is planned in place of `tokens`, which then only give the query's form.
+    pub built: Option<Arc<BuiltQuery>>,
     /// The index in `tokens` of each literal.
     literal_indexes: Vec<usize>,
     /// The index in `tokens` of each value that the request has as a parameter.
@@ -62,6 +65,10 @@ impl NormalisedSql {
     }
 
     pub fn of_edited(text: EditedText<'_>, limits: TextLimits) -> Result<Self, SqlError> {
+        if let Some(built) = text.built {
+            let printed = Self::extract_literals(&built.text, tokens(&built.text).unwrap_or_default(), Vec::new())?;
+            return Ok(Self { built: Some(built.clone()), ..printed });
+        }
         let mut sql = Self::of_any(text.written, limits)?;
         if let Some(edits) = text.edits {
             // No other shape begins with a NUL, since a query begins with a keyword or a parenthesis.
@@ -106,7 +113,7 @@ impl NormalisedSql {
             }
             context.advance(&token.token);
         }
-        Ok(Self { tokens, shape, literals, edits: None, literal_indexes, parameter_indexes })
+        Ok(Self { tokens, shape, literals, edits: None, built: None, literal_indexes, parameter_indexes })
     }
 
     /// The query as it would be written without parameters.

@@ -72,7 +72,8 @@ pub fn parse(
     Ok(if parsed.is_explain { None } else { clauses(*parsed.query, second_word) })
 }
 
-fn clauses(query: ast::Query, second_word: Span) -> Option<SelectClauses> {
+/// `None`: it is no plain `select` over one table.
+pub fn clauses(query: ast::Query, second_word: Span) -> Option<SelectClauses> {
     let has_more = query.with.is_some() || query.fetch.is_some() || syntax::has_foreign_end(&query);
     let SetExpr::Select(select) = *query.body else { return None };
     let has_windows = !select.named_window.is_empty() || select.qualify.is_some();

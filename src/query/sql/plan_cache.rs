@@ -3,6 +3,7 @@
 //! Invariant: extracting literals never changes what a query means. If planning needs a literal's value, the text is
 //! planned as written. Memory is bounded. Nothing is kept of work that its limit has stopped.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -17,17 +18,19 @@ use holdfast_model::work_limit::{Unlimited, WorkLimit, WorkStep};
 use holdfast_rpc::caller::Caller;
 use holdfast_tiers::cache::sharded_cache::ShardedCache;
 use holdfast_tiers::cold::Columns;
+use sqlparser::tokenizer::Span;
 
+use super::built_query::BuiltQuery;
 use super::normalised_sql::{NormalisedSql, TextLimits};
 use super::parameters::QueryText;
-use super::parse::{SelectClauses, is_one_select, parse};
+use super::parse::{SelectClauses, clauses, is_one_select, parse};
 use super::plan::{BoundPlan, QueryPlan};
 use super::planner::{plan, plan_over_view};
 use super::query_form::QueryForm;
 use super::tree_edits::EditedText;
 use crate::QueryError;
-use crate::dashboards::definition::Dashboards;
 use crate::lookups::metric_view::MetricView;
+use crate::measures::Measures;
 use crate::measures::expansion::{self, Expansion, ExpansionInput, MeasureGuards};
 use crate::relational::budget::allow;
 use crate::settings::Settings;
@@ -118,7 +121,9 @@ pub struct PlanCache {
     shapes: ShardedCache<String, Option<SharedPlan>>,
     /// By name. Each is planned at its first use.
     metric_views: Arc<HashMap<String, PlannedView>>,
-    dashboards: OnceLock<Dashboards>,
+    measures: OnceLock<Arc<Measures>>,
+    /// What the crate above this one makes of the catalog.
+    derived: OnceLock<Arc<dyn Any + Send + Sync>>,
     pub(crate) width: QuotientWidth,
 }
 
@@ -144,9 +149,12 @@ fn text_bytes(text: &str) -> usize {
 }
 
 /// Differs for all queries: a text that begins like one with parameters gets their form, too.
-fn text_key(EditedText { written: query, edits }: EditedText<'_>) -> Cow<'_, str> {
+fn text_key(EditedText { written: query, edits, built }: EditedText<'_>) -> Cow<'_, str> {
+    if let Some(built) = built {
+        return ["\0b", &built.digest].concat().into();
+    }
     if let Some(edits) = edits {
-        // No JSON begins with this letter.
+        // No JSON begins with these letters.
         return ["\0e", edits.key(), "\0", query.params.unwrap_or(""), "\0", query.sql].concat().into();
     }
     match query.params {
@@ -164,8 +172,17 @@ impl PlanCache {
         let names = views.filter(|view| view.metric).map(|view| view.name.clone());
         let metric_views = Arc::new(names.map(|name| (name, OnceLock::new())).collect());
         let (limits, sql_limit) = (settings.into(), settings.sql_limit.bytes());
-        let dashboards = OnceLock::new();
-        Self { catalog, limits, sql_limit, texts, shapes, metric_views, dashboards, width: QuotientWidth::Narrow }
+        Self {
+            catalog,
+            limits,
+            sql_limit,
+            texts,
+            shapes,
+            metric_views,
+            measures: OnceLock::new(),
+            derived: OnceLock::new(),
+            width: QuotientWidth::Narrow,
+        }
     }
 
     /// The plans for another run of a query, if they may avoid its error. Few queries need them, so none is cached.
@@ -176,14 +193,21 @@ impl PlanCache {
             texts: ShardedCache::new(0),
             shapes: ShardedCache::new(0),
             metric_views: self.metric_views.clone(),
-            dashboards: OnceLock::new(),
+            measures: self.measures.clone(),
+            derived: OnceLock::new(),
             ..*self
         })
     }
 
-    /// With the measures. The configuration has checked them.
-    pub fn dashboards(&self) -> &Dashboards {
-        self.dashboards.get_or_init(|| Dashboards::new(&self.catalog).unwrap_or_default())
+    /// The configuration has checked them.
+    pub fn measures(&self) -> &Arc<Measures> {
+        self.measures.get_or_init(|| Arc::new(Measures::new(&self.catalog).unwrap_or_default()))
+    }
+
+    /// Keeps one value for as long as this catalog is in force. One of any other type is made anew each time.
+    pub fn derived<T: Any + Send + Sync>(&self, make: impl Fn() -> T) -> Arc<T> {
+        let kept = self.derived.get_or_init(|| Arc::new(make())).clone();
+        kept.downcast().unwrap_or_else(|_| Arc::new(make()))
     }
 
     /// What the measures of a text stand for. `None`: it has none.
@@ -198,7 +222,7 @@ impl PlanCache {
             return Ok(None);
         }
         allow(limit, WorkStep::parsing(text.size()))?;
-        let measures = &self.dashboards().measures;
+        let measures = self.measures();
         let catalog = &*self.catalog;
         expansion::expand(&ExpansionInput { text, limits: self.limits, measures, catalog, caller, guards, limit })
     }
@@ -226,22 +250,27 @@ impl PlanCache {
         limit: &dyn WorkLimit,
     ) -> Result<Arc<PreparedQuery>, QueryError> {
         let query = edited.written;
-        if query.size() > self.sql_limit {
+        if edited.built.is_none() && query.size() > self.sql_limit {
             return Err(QueryError::TooLong { found: query.size(), limit: self.sql_limit });
         }
-        let (text, key) = (query.sql, text_key(edited));
+        let text = query.sql;
+        let key = text_key(edited);
         if let Some(known) = self.texts.get(&*key) {
             return Ok(known);
         }
         allow(limit, WorkStep::parsing(edited.size()))?;
         let shape = NormalisedSql::of_edited(edited, self.limits)?;
         let written = shape.with_values(text);
-        let (shared, params) = match self.shapes.get(shape.shape.as_str()) {
-            Some(Some(shared)) => (shared, shape.literals),
-            None if is_one_select(&shape.tokens) => {
-                stacker::grow(PLANNER_STACK_BYTES, || self.plan_shape(text, shape, limit))?
-            }
-            _ => return Err(not_plain()),
+        let (shared, params) = match edited.built {
+            Some(_) if !is_one_select(&shape.tokens) => return Err(not_plain()),
+            Some(built) => (self.plan_built(built, QueryForm::of(&shape), limit)?, Vec::new()),
+            None => match self.shapes.get(shape.shape.as_str()) {
+                Some(Some(shared)) => (shared, shape.literals),
+                None if is_one_select(&shape.tokens) => {
+                    stacker::grow(PLANNER_STACK_BYTES, || self.plan_shape(text, shape, limit))?
+                }
+                _ => return Err(not_plain()),
+            },
         };
         // A plan made for this text alone lives as long as this entry.
         let more_bytes = if params.is_empty() { PLAN_BYTES } else { params.len() * VALUE_BYTES };
@@ -253,6 +282,13 @@ impl PlanCache {
         allow(limit, WorkStep::Short)?;
         self.texts.insert(key, prepared.clone(), bytes);
         Ok(prepared)
+    }
+
+    fn plan_built(&self, built: &BuiltQuery, form: QueryForm, limit: &dyn WorkLimit) -> Result<SharedPlan, QueryError> {
+        stacker::grow(PLANNER_STACK_BYTES, || {
+            let query = clauses(built.tree.clone(), Span::empty());
+            Ok(SharedPlan::new(self.plan(&built.text, query, Vec::new(), limit)?, form))
+        })
     }
 
     fn plan_shape(

@@ -52,7 +52,7 @@ fn shop() -> Catalog {
 
 fn with_list(metrics: &[&str], views: &[&str]) -> Caller {
     let [metrics, views] = [metrics, views].map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-    Caller { list: Some(Arc::new(ReadList { metrics, views, dashboards: Vec::new() })), ..Caller::for_tests(1, None) }
+    Caller { list: Some(Arc::new(ReadList { metrics, views, ..ReadList::default() })), ..Caller::for_tests(1, None) }
 }
 
 #[test]

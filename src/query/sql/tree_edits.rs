@@ -1,6 +1,6 @@
 //! Changes to a query's syntax tree, which both planners make after they have parsed it. Pure.
 //!
-//! Invariant: the caller's text stays as it is. All that an edit adds has the place of the token that it stands for, so errors point there.
+//! Invariant: the caller's text stays as it is. The names that an edit adds have the place of the token that it stands for, so errors point there.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,39 +9,52 @@ use std::sync::Arc;
 use holdfast_model::doubt::DoubtCode;
 use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use holdfast_model::suggestions::advice;
-use sqlparser::ast::{self, BinaryOperator, Expr, Ident, JoinConstraint, SelectItem, SetExpr, TableAlias, TableFactor};
+use sqlparser::ast::{self, Expr, Ident, JoinConstraint, SelectItem, SetExpr, TableAlias, TableFactor};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
-use super::normalised_sql::{TextLimits, tokens};
+use super::builder::{self, SqlExpr, SqlTable};
+use super::built_query::{BuiltQuery, digest_of};
+use super::normalised_sql::TextLimits;
 use super::parameters::QueryText;
 use super::query_parts::{self, naming_part, place_of};
 use super::rewrite::replace;
 use crate::QueryError;
-use crate::relational::syntax;
-use crate::relational::trees::{binary, chain, nested};
+use crate::relational::trees::nested;
 
 /// What edits may add, for each token that a text may have.
 const BYTES_PER_TOKEN: usize = 128;
 
-/// Their SQL is parsed only when a plan is made, so a cached plan does not pay for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TreeEdit {
     /// Takes the place of a table, under its alias or else under `name`.
-    Table { sql: String, name: String },
+    Table { table: SqlTable, name: String },
     /// Takes the place of a call or a column.
-    Value { sql: String, columns: ColumnNaming },
+    Value { value: Box<SqlExpr>, columns: ColumnNaming },
     /// An aggregate counts only the rows with this condition.
-    Filter(String),
+    Filter(Box<SqlExpr>),
     /// A sum of several values stops the query with this doubt.
     SoleValue(DoubtCode),
     /// For the selected value that would be named after this part.
     Name(String),
     /// A `select` gets these items, too.
-    Items(String),
+    Items(Vec<SelectItem>),
+}
+
+impl TreeEdit {
+    /// Of what it adds, if that was written.
+    fn text_size(&self) -> usize {
+        match self {
+            Self::Table { table, .. } => table.to_string().len(),
+            Self::Value { value, .. } | Self::Filter(value) => value.to_string().len(),
+            Self::SoleValue(_) => 0,
+            Self::Name(name) => name.len(),
+            Self::Items(items) => items.iter().map(|item| item.to_string().len()).sum(),
+        }
+    }
 }
 
 /// How the columns in an edit's SQL are called where it is put.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ColumnNaming {
     Plain,
     OfTable(String),
@@ -61,25 +74,27 @@ pub struct TreeEdits {
     strays: Vec<StrayNames>,
     /// Texts of one shape have equal keys only if their edits are equal.
     key: String,
+    text_size: usize,
 }
 
-/// A caller's text, and what is planned in place of its measures.
+/// A query's text, and what is planned in place of its measures, or of all of it.
 #[derive(Debug, Clone, Copy)]
 pub struct EditedText<'a> {
     pub written: QueryText<'a>,
     pub edits: Option<&'a Arc<TreeEdits>>,
+    pub built: Option<&'a Arc<BuiltQuery>>,
 }
 
 impl<'a> From<QueryText<'a>> for EditedText<'a> {
     fn from(written: QueryText<'a>) -> Self {
-        Self { written, edits: None }
+        Self { written, edits: None, built: None }
     }
 }
 
 impl EditedText<'_> {
     /// Of all that is parsed.
     pub fn size(&self) -> usize {
-        self.written.size() + self.edits.map_or(0, |edits| edits.key.len())
+        self.written.size() + self.edits.map_or(0, |edits| edits.text_size)
     }
 }
 
@@ -91,7 +106,8 @@ impl TreeEdits {
     /// `tokens`: of the text. The edits of one place are made in the order in which they come.
     pub fn add(&mut self, tokens: &[TokenWithSpan], place: Span, edit: TreeEdit) {
         let number = tokens.partition_point(|token| token.span < place);
-        write!(self.key, "{number}{edit:?}").expect("writing to a string does not fail");
+        write!(self.key, "{number}:{};", digest_of(&edit)).expect("writing to a string does not fail");
+        self.text_size += edit.text_size();
         self.by_place.entry(place).or_default().push(edit);
     }
 
@@ -105,13 +121,13 @@ impl TreeEdits {
     }
 
     pub fn fits(&self, limits: TextLimits) -> bool {
-        self.key.len() <= limits.tokens.saturating_mul(BYTES_PER_TOKEN)
+        self.text_size <= limits.tokens.saturating_mul(BYTES_PER_TOKEN)
     }
 
     /// `query` was parsed from `text`. It needs a stack of `PLANNER_STACK_BYTES`.
     pub fn apply(&self, query: &mut ast::Query, text: &str, limits: TextLimits) -> Result<(), SqlError> {
         let bytes_left = limits.tokens.saturating_mul(BYTES_PER_TOKEN);
-        TreeEditor { edits: self, text, nesting: limits.nesting, bytes_left }.query(query)
+        TreeEditor { edits: self, text, bytes_left }.query(query)
     }
 
     /// A planner's error, with only such names as the caller can write.
@@ -138,7 +154,6 @@ impl TreeEdits {
 struct TreeEditor<'a> {
     edits: &'a TreeEdits,
     text: &'a str,
-    nesting: usize,
     /// For copies of the caller's own parts, which double at each level.
     bytes_left: usize,
 }
@@ -178,8 +193,8 @@ impl TreeEditor<'_> {
         conditions.chain(keys).chain(window_keys).try_for_each(|expr| self.expr(expr))?;
         let place = select.select_token.0.span;
         for edit in self.edits.at(Some(place)) {
-            if let TreeEdit::Items(sql) = edit {
-                select.projection.extend(self.parsed(&format!("select {sql}"), place)?.projection);
+            if let TreeEdit::Items(items) = edit {
+                select.projection.extend(items.iter().cloned());
             }
         }
         Ok(())
@@ -208,10 +223,15 @@ impl TreeEditor<'_> {
                 let Some(place) = name.0.first().and_then(|part| part.as_ident()).map(|it| it.span) else {
                     return Ok(());
                 };
-                let [TreeEdit::Table { sql, name }] = self.edits.at(Some(place)) else { return Ok(()) };
+                let [TreeEdit::Table { table: new, name }] = self.edits.at(Some(place)) else { return Ok(()) };
                 let name = Ident::with_span(place, name);
                 let kept = alias.take().unwrap_or(TableAlias { explicit: true, name, columns: Vec::new(), at: None });
-                *table = self.parsed(&format!("select 1 from {sql}"), place)?.from.remove(0).relation;
+                *table = new.clone().into_factor();
+                if let TableFactor::Table { name, .. } = table
+                    && let [ast::ObjectNamePart::Identifier(name)] = &mut name.0[..]
+                {
+                    name.span = place;
+                }
                 if let TableFactor::Table { alias, .. } | TableFactor::Derived { alias, .. } = table {
                     *alias = Some(kept);
                 }
@@ -227,11 +247,10 @@ impl TreeEditor<'_> {
         let Some(place) = place_of(expr) else { return Ok(()) };
         for edit in self.edits.at(Some(place)) {
             match (edit, &mut *expr) {
-                (TreeEdit::Value { sql, columns }, _) => *expr = nested(renamed(self.value(sql, place)?, columns)?),
-                (TreeEdit::Filter(sql), Expr::Function(call)) => {
-                    let added = self.value(sql, place)?;
-                    let both = call.filter.take().map(|own| *own).into_iter().chain([added]);
-                    call.filter = chain(both, &BinaryOperator::And).map(Box::new);
+                (TreeEdit::Value { value, columns }, _) => *expr = nested(renamed(value, columns, place)?),
+                (TreeEdit::Filter(added), Expr::Function(call)) => {
+                    let both = call.filter.take().map(|own| SqlExpr::from(*own)).into_iter().chain([*added.clone()]);
+                    call.filter = builder::all_of(both).map(|all| Box::new(all.into()));
                 }
                 (TreeEdit::SoleValue(code), Expr::Function(call)) => *expr = self.guarded(call, *code, place)?,
                 _ => {}
@@ -244,42 +263,28 @@ impl TreeEditor<'_> {
         self.bytes_left =
             self.bytes_left.checked_sub(sum.to_string().len()).ok_or_else(|| too_much(self.text, place))?;
         let count = ast::Function { name: vec![Ident::with_span(place, "count")].into(), ..sum.clone() };
-        let is_sole = binary(Expr::Function(count), BinaryOperator::LtEq, self.value("1", place)?);
-        let mut guarded = self.value(&format!("case when doubt_unless(is_sole, '{code}') then summed end"), place)?;
-        replace(&mut guarded, &mut |part| {
-            let Expr::Identifier(name) = part else { return Ok(None) };
-            Ok(Some(if name.value == "is_sole" { is_sole.clone() } else { Expr::Function(sum.clone()) }))
-        })?;
-        Ok(guarded)
-    }
-
-    fn value(&self, sql: &str, place: Span) -> Result<Expr, SqlError> {
-        let select = self.parsed(&format!("select 1 where {sql}"), place)?;
-        Ok(select.selection.expect("it was written with a condition"))
-    }
-
-    fn parsed(&self, sql: &str, place: Span) -> Result<ast::Select, SqlError> {
-        let mut tokens = tokens(sql).map_err(|error| SqlError::at(self.text, place, error.message))?;
-        tokens.iter_mut().for_each(|token| token.span = place);
-        match *syntax::parse(self.text, tokens, self.nesting)?.query.body {
-            SetExpr::Select(select) => Ok(*select),
-            _ => Err(SqlError::at(self.text, place, "this measure cannot be used here")),
-        }
+        let is_sole = SqlExpr::from(Expr::Function(count)).at_most(builder::number(1));
+        Ok(SqlExpr::from(Expr::Function(sum.clone())).only_if(doubt_unless(is_sole, code)).into())
     }
 }
 
-fn renamed(mut value: Expr, naming: &ColumnNaming) -> Result<Expr, SqlError> {
+/// Stops the query with `QueryError::Doubt` where the condition does not hold.
+pub fn doubt_unless(condition: SqlExpr, code: DoubtCode) -> SqlExpr {
+    builder::call("doubt_unless", [condition, builder::text(&code.to_string())])
+}
+
+fn renamed(value: &SqlExpr, naming: &ColumnNaming, place: Span) -> Result<Expr, SqlError> {
+    let mut value = value.clone().into();
     replace(&mut value, &mut |part| {
         let Expr::Identifier(name) = part else { return Ok(None) };
-        Ok(match naming {
-            ColumnNaming::Plain => None,
-            ColumnNaming::OfTable(table) => {
-                Some(Expr::CompoundIdentifier(vec![Ident::with_span(name.span, table), name.clone()]))
-            }
+        let name = Ident { span: place, ..name.clone() };
+        Ok(Some(match naming {
+            ColumnNaming::Plain => Expr::Identifier(name),
+            ColumnNaming::OfTable(table) => Expr::CompoundIdentifier(vec![Ident::with_span(place, table), name]),
             ColumnNaming::Prefixed(prefix) => {
-                Some(Expr::Identifier(Ident { value: format!("{prefix}{}", name.value), ..name.clone() }))
+                Expr::Identifier(Ident { value: format!("{prefix}{}", name.value), ..name })
             }
-        })
+        }))
     })?;
     Ok(value)
 }

@@ -102,6 +102,7 @@ fn readable_schema(view: &View, catalog: &Catalog, caller: &Caller) -> Option<Sc
         now_us: 0,
         limit: &Unlimited,
         is_of_view: true,
+        is_built: false,
         width: Default::default(),
     };
     let sql = NormalisedSql::of_any(&text, limits).ok()?;

@@ -18,6 +18,7 @@ use sqlparser::ast::{self, Ident, ObjectName, Spanned, Value};
 use super::{Binder, Planned, TextScope};
 use crate::QueryError;
 use crate::caller_view::name_for;
+use crate::measures::conversion::RATES_VIEW;
 use crate::measures::expansion;
 use crate::relational::columns::QueryColumn;
 use crate::relational::plan::{PlanOperator, Relation, TableScan};
@@ -163,7 +164,8 @@ impl<'a> Binder<'a> {
 
     fn view(&mut self, view: &'a View, name: &Ident) -> Planned<Relation> {
         let (only, limits) = (self.input.caller.only.as_ref(), VIEW_LIMITS);
-        if only.is_some() && view.owner.is_none() && self.views.is_empty() {
+        let is_for_all = self.input.is_built && view.name == RATES_VIEW;
+        if only.is_some() && view.owner.is_none() && self.views.is_empty() && !is_for_all {
             return Err(QueryError::no_owner(&view.name));
         }
         if self.views.iter().any(|outer| outer.name == view.name) {

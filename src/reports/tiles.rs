@@ -10,26 +10,26 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::DataType;
 use holdfast_model::catalog::Catalog;
 
-use super::comparison::{self, Compared};
-use super::definition::{Tile, TileKind};
-use super::document::{
+use crate::comparison::{self, Compared};
+use crate::definition::{Tile, TileKind};
+use crate::document::{
     Cohort, FigureSet, FunnelStep, GroupsSet, SeriesSet, ShownColumn, ShownGroup, ShownRow, TileContent, TileDocument,
     TileProblem,
 };
-use super::names::{Unnamed, column_label};
-use super::period::{AFTER, BEFORE, Period, WHOLE};
-use super::queries::cohort_months;
-use super::tile_quality::{DoubtKind, TileQuality};
-use super::top_groups;
-use super::values::{amount_text, text_of, too_large, whole_number};
-use crate::measures::Measure;
-use crate::measures::source::{MeasureSource, SourceCurrency};
-use crate::{QueryError, text};
+use crate::names::{Unnamed, column_label};
+use crate::period::{AFTER, BEFORE, Period, WHOLE};
+use crate::queries::cohort_months;
+use crate::tile_quality::{DoubtKind, TileQuality};
+use crate::top_groups;
+use crate::values::{amount_text, text_of, too_large, whole_number};
+use holdfast_query::measures::Measure;
+use holdfast_query::measures::source::{MeasureSource, SourceCurrency};
+use holdfast_query::{QueryError, text};
 
 pub struct TileAnswer {
     pub rows: RecordBatch,
     pub quality: TileQuality,
-    /// It is the answer to `top_groups::sql`.
+    /// It is the answer to `top_groups::query`.
     pub has_only_top_groups: bool,
 }
 
@@ -104,6 +104,7 @@ impl TileMaker<'_> {
             let (is_in_doubt, group) =
                 (quality.may_lack(&self.period.instants(span)), group.filter(|it| it.has_rows[span]));
             match group {
+                _ if !self.period.knows(measure, &self.period.instants(span)) => None,
                 _ if is_in_doubt && (span != WHOLE || group.is_none()) => None,
                 Some(group) => group.values[span].map(amount_text),
                 None => without_rows(measure),
@@ -134,6 +135,7 @@ impl TileMaker<'_> {
         quality: &mut TileQuality,
     ) -> Result<TileContent, QueryError> {
         let rows = &answer.rows;
+        let keys = rows.column(comparison::key_column(1, self.period));
         let mut sets = Vec::new();
         for (currency, mut groups) in comparison::read(rows, measure, 0, self.period)? {
             let any_row = groups.first().filter(|_| answer.has_only_top_groups);
@@ -141,7 +143,7 @@ impl TileMaker<'_> {
             all.iter().for_each(|all| quality.add_lacking_rates(all.lacks_rate, self.period));
             groups.iter().for_each(|group| quality.add_lacking_rates(group.lacks_rate, self.period));
             groups.retain(|it| it.has_rows[WHOLE] && (it.values[WHOLE] != Some(0) || !measure.formula.is_linear()));
-            groups.sort_by_cached_key(|it| (Reverse(it.values[WHOLE]), text_of(rows.column(0), it.row)));
+            groups.sort_by_cached_key(|it| (Reverse(it.values[WHOLE]), text_of(keys, it.row)));
             let (listed, others) = groups.split_at(limit.min(groups.len()));
             let sum = |groups: &[Compared]| {
                 let values = groups.iter().map(|it| it.values[WHOLE]).collect::<Option<Vec<_>>>();
@@ -150,7 +152,7 @@ impl TileMaker<'_> {
             };
             let shown = |group: &Compared| {
                 let [previous, compared, amount] = self.values(measure, Some(group), quality);
-                ShownGroup { value: text_of(rows.column(0), group.row), label: None, amount, compared, previous }
+                ShownGroup { value: text_of(keys, group.row), label: None, amount, compared, previous }
             };
             let (more, rest, total) = match all {
                 None => (others.len(), sum(others)?, sum(&groups)?),
@@ -174,8 +176,9 @@ impl TileMaker<'_> {
     ) -> Result<TileContent, QueryError> {
         let period = self.period.uncut();
         let sets = comparison::read(rows, measure, 0, &period)?;
+        let windows = rows.column(comparison::key_column(1, &period));
         let by_start = |groups: &'_ [Compared], span: usize| -> BTreeMap<i64, Compared> {
-            let start = |group: &Compared| Some(period.start_of(whole_number(rows.column(0), group.row)?, span));
+            let start = |group: &Compared| Some(period.start_of(whole_number(windows, group.row)?, span));
             groups.iter().filter(|it| it.has_rows[span]).filter_map(|it| Some((start(it)?, it.clone()))).collect()
         };
         // By its own clocks, a row may be in an hour that the cluster's clocks skip.
@@ -189,6 +192,7 @@ impl TileMaker<'_> {
                 let (found, ends) =
                     (by_start(groups, span), starts[span][1..].iter().copied().chain([period.instants(span).end]));
                 let value = |(start, end): (&i64, i64)| match found.get(start) {
+                    _ if !period.knows(measure, &(*start..end)) => None,
                     Some(group) if group.lacks_rate[span] => {
                         quality.add(DoubtKind::NoRate, *start..end);
                         None

@@ -18,22 +18,23 @@ use serde::Serialize;
 use utoipa::IntoParams;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::clocks;
-use super::dashboard_service::{DashboardRun, entry};
-use super::definition::{Dashboard, Dashboards};
-use super::document::{DashboardDocument, DashboardList, ExplanationDocument, TileProblem};
-use super::spans::{Comparison, SpanRequest};
-use super::tile_quality::parse_day;
-use super::why::{self, MOST_COLUMNS, WhyError, WhyQuery};
-use crate::QueryError;
-use crate::caller_view::check_token_keys;
-use crate::measures::Measure;
-use crate::measures::expansion::GRAINS;
-use crate::measures::source::MeasureSource;
-use crate::serve::answer_body_http;
-use crate::serve::query_http::{caller_of, client_of, problem};
-use crate::serve::query_service::QueryService;
-use crate::subscriptions::stream_http::{self, LiveAnswer};
+use crate::dashboard_service::{DashboardRun, entry};
+use crate::definition::{Dashboard, Dashboards};
+use crate::definitions_service;
+use crate::document::{DashboardDocument, DashboardList, ExplanationDocument, TileProblem};
+use crate::request::RequestScope;
+use crate::spans::{Comparison, SpanRequest};
+use crate::tile_quality::parse_day;
+use crate::why::{self, MOST_COLUMNS, WhyError, WhyQuery};
+use holdfast_query::QueryError;
+use holdfast_query::caller_view::check_token_keys;
+use holdfast_query::measures::Measure;
+use holdfast_query::measures::expansion::GRAINS;
+use holdfast_query::serve::answer_body_http;
+use holdfast_query::serve::query_http::{caller_of, client_of, problem};
+use holdfast_query::serve::query_service::QueryService;
+use holdfast_query::sql::plan_cache::PlanCache;
+use holdfast_query::subscriptions::stream_http::{self, LiveAnswer};
 
 const MOST_KEYS: usize = 1_000;
 /// Of these a request may have several.
@@ -152,18 +153,18 @@ impl Parameters {
         &'a self,
         request: &HttpRequest,
         service: &'a QueryService,
-        catalog: &'a Arc<Catalog>,
+        plans: &'a PlanCache,
         mut caller: Caller,
-        sources: &[&MeasureSource],
     ) -> Result<DashboardRun<'a>, Problem> {
         let parse = |name: &str| name.parse().map_err(|_| bad_parameter(UnknownZone(name.to_owned()).to_string()));
         let asked = self.get("timezone").map(parse).transpose()?;
         caller.timezone = asked.or(caller.timezone);
         Ok(DashboardRun {
             service,
-            catalog,
+            catalog: plans.catalog(),
+            measures: plans.measures(),
             client: client_of(request),
-            zone: caller.timezone.filter(|_| asked.is_some() || clocks::follow_token(sources, catalog)),
+            zone: caller.timezone,
             caller: Arc::new(caller),
             is_of_dashboard: false,
             language: self.language(),
@@ -234,8 +235,11 @@ fn respond(request: &HttpRequest, json: Vec<u8>) -> Result<HttpResponse, Problem
     params(("lang" = Option<String>, Query, description = "The language of titles")),
     responses((status = 200, description = "The defined ones, then one for each metric", body = DashboardList)))]
 pub async fn dashboards(request: HttpRequest, service: web::Data<QueryService>) -> Result<HttpResponse, Problem> {
-    let (parameters, plans, caller) = (Parameters::of(&request, &[&["lang"]])?, service.plans(), caller_of(&request));
-    let dashboards = plans.dashboards().all_for(&caller, plans.catalog()).map(|it| entry(it, parameters.language()));
+    let parameters = Parameters::of(&request, &[&["lang"]])?;
+    let plans = service.plans();
+    let caller = caller_of(&request);
+    let all = definitions_service::dashboards(&plans);
+    let dashboards = all.all_for(&caller, plans.catalog()).map(|it| entry(it, parameters.language()));
     respond(&request, json(&DashboardList { dashboards: dashboards.collect() }))
 }
 
@@ -262,17 +266,19 @@ pub async fn dashboard(
 }
 
 async fn computed(request: HttpRequest, name: String, service: web::Data<QueryService>) -> Result<LiveAnswer, Problem> {
-    let (parameters, plans) = (Parameters::of(&request, &[&SPAN, &["grain"]])?, service.plans());
-    let (catalog, caller) = (plans.catalog(), parameters.caller(&request, plans.catalog())?);
-    let dashboard = find(&name, plans.dashboards(), &caller, catalog)?;
-    let run = parameters.run(&request, &service, catalog, caller.for_dashboard(), &dashboard.sources())?;
+    let parameters = Parameters::of(&request, &[&SPAN, &["grain"]])?;
+    let plans = service.plans();
+    let caller = parameters.caller(&request, plans.catalog())?;
+    let all = definitions_service::dashboards(&plans);
+    let dashboard = find(&name, &all, &caller, plans.catalog())?;
+    let run = parameters.run(&request, &service, &plans, caller.for_dashboard())?;
     let run = DashboardRun { is_of_dashboard: true, ..run };
     let period = run.period(&parameters.span()?, &dashboard.measures()).map_err(bad_parameter)?;
     let of_tile = |error| {
         let Problem { code, detail, .. } = problem(error);
         TileProblem { code, detail: (!caller.has_list()).then_some(detail) }
     };
-    let document = run.dashboard(dashboard, &period, &of_tile).await;
+    let document = run.dashboard(dashboard, &RequestScope::of(period.clone()), &of_tile).await;
     let failed_with = |code: &str| document.tiles.iter().find_map(|tile| tile.problem().filter(|it| it.code == code));
     if let Some(TileProblem { detail, .. }) = failed_with("keys-invalid") {
         return Err(problem(QueryError::Keys(
@@ -298,9 +304,11 @@ async fn computed(request: HttpRequest, name: String, service: web::Data<QuerySe
         (status = 422, description = "not-explainable, answer-too-large", body = ProblemDocument),
     ))]
 pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Result<HttpResponse, Problem> {
-    let (parameters, plans) =
-        (Parameters::of(&request, &[&SPAN, &["measure", "dashboard", "by", "currency"]])?, service.plans());
-    let (catalog, all, caller) = (plans.catalog(), plans.dashboards(), parameters.caller(&request, plans.catalog())?);
+    let parameters = Parameters::of(&request, &[&SPAN, &["measure", "dashboard", "by", "currency"]])?;
+    let plans = service.plans();
+    let catalog = plans.catalog();
+    let all = &definitions_service::dashboards(&plans);
+    let caller = parameters.caller(&request, catalog)?;
     let dashboard = parameters.get("dashboard").map(|name| find(name, all, &caller, catalog)).transpose()?;
     let readable = if dashboard.is_none() { all.measures.readable_by(&caller, catalog) } else { Vec::new() };
     let offered = dashboard.map_or_else(|| readable.iter().map(|it| &**it).collect(), Dashboard::measures);
@@ -312,18 +320,17 @@ pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Resu
         let detail = format!("there is no measure '{name}'{}", advice(name, known.iter().copied()));
         return Err(Problem::new(StatusCode::NOT_FOUND, "measure-unknown", "Unknown measure", detail));
     };
-    let own_sources = || measure.sources().into_iter().map(|source| &**source).collect();
-    let sources = dashboard.map_or_else(own_sources, Dashboard::sources);
     let rights = if dashboard.is_some() { caller.for_dashboard() } else { Caller::clone(&caller) };
-    let run = parameters.run(&request, &service, catalog, rights, &sources)?;
+    let run = parameters.run(&request, &service, &plans, rights)?;
     let run = DashboardRun { is_of_dashboard: dashboard.is_some(), ..run };
     let explained = async {
         let columns = columns(&parameters, measure, dashboard, &caller)?;
         // The dashboard's figure is compared as all of its measures allow.
         let measures = dashboard.map_or_else(|| vec![measure], Dashboard::measures);
         let span = parameters.span().map_err(|it| WhyError::Parameter(it.detail))?;
-        let period = &run.period(&span, &measures).map_err(WhyError::Parameter)?;
-        run.explanation(WhyQuery { measure, columns, period, currency: parameters.get("currency") }).await
+        let scope = &RequestScope::of(run.period(&span, &measures).map_err(WhyError::Parameter)?);
+        let measure = &run.fit(measure, scope);
+        run.explanation(WhyQuery { measure, columns, scope, currency: parameters.get("currency") }).await
     };
     let document = explained.await.map_err(|error| match error {
         WhyError::Parameter(detail) => bad_parameter(detail),

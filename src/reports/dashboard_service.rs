@@ -15,29 +15,31 @@ use holdfast_model::work_limit::WorkStep;
 use holdfast_model::zone::Tz;
 use holdfast_rpc::caller::Caller;
 
-use super::clocks;
-use super::definition::{Dashboard, Tile, TileKind};
-use super::document::{
+use crate::clocks;
+use crate::definition::{Dashboard, Tile, TileKind};
+use crate::document::{
     DashboardDocument, DashboardEntry, ExplanationDocument, MeasureDocument, SpansDocument, TileProblem,
 };
-use super::names::{self, NameTable, Unnamed};
-use super::period::Period;
-use super::queries::{TileQueries, TileSql};
-use super::spans::SpanRequest;
-use super::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
-use super::tiles::{self, TileAnswer, TileMaker};
-use super::why::{self, WhyError, WhyQuery};
-use crate::admission::ClientId;
-use crate::engine::answer_bytes;
-use crate::measures::Measure;
-use crate::measures::source::{MeasureSource, SourceClocks};
-use crate::quality::Quality;
-use crate::relational::budget::allow;
-use crate::serve::offload_service::on_thread;
-use crate::serve::query_service::{QueryRequest, QueryService};
-use crate::sql::parameters::QueryText;
-use crate::subscriptions::Reads;
-use crate::{QueryError, text};
+use crate::names::{self, NameTable, Unnamed};
+use crate::period::Period;
+use crate::queries::{TileQueries, TileQuery};
+use crate::request::RequestScope;
+use crate::spans::SpanRequest;
+use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
+use crate::tiles::{self, TileAnswer, TileMaker};
+use crate::why::{self, WhyError, WhyQuery};
+use holdfast_query::admission::ClientId;
+use holdfast_query::engine::answer_bytes;
+use holdfast_query::measures::source::{MeasureSource, SourceClocks};
+use holdfast_query::measures::{Measure, Measures};
+use holdfast_query::quality::Quality;
+use holdfast_query::relational::budget::allow;
+use holdfast_query::serve::offload_service::on_thread;
+use holdfast_query::serve::query_service::{QueryRequest, QueryService};
+use holdfast_query::sql::builder::SqlSelect;
+use holdfast_query::sql::built_query::BuiltQuery;
+use holdfast_query::subscriptions::Reads;
+use holdfast_query::{QueryError, text};
 
 /// Few enough that two dashboards of one client are no flood.
 const QUERIES_AT_ONCE: usize = 8;
@@ -48,6 +50,7 @@ const SEARCH_FACTOR: usize = 4;
 pub struct DashboardRun<'a> {
     pub service: &'a QueryService,
     pub catalog: &'a Arc<Catalog>,
+    pub measures: &'a Measures,
     pub client: ClientId,
     /// With the dashboard's rights, if there is one.
     pub caller: Arc<Caller>,
@@ -58,6 +61,21 @@ pub struct DashboardRun<'a> {
     /// Of all its queries together.
     pub deadline: Instant,
     pub reads: RefCell<Reads>,
+}
+
+/// Which windows a missing row may change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowReach {
+    OwnWindow,
+    /// Those up to a day away, by other clocks.
+    NearbyWindows,
+    AnyTime,
+}
+
+impl RowReach {
+    fn for_measures(self, measures: &[Measure]) -> Self {
+        if measures.iter().any(|measure| measure.formula.looks_back()) { Self::AnyTime } else { self }
+    }
 }
 
 pub fn entry(dashboard: &Dashboard, language: &str) -> DashboardEntry {
@@ -77,9 +95,9 @@ impl DashboardRun<'_> {
         Ok(period)
     }
 
-    /// May a row be in a window that is up to a day away from its time?
-    fn shifts_times(&self, sources: &[&MeasureSource]) -> bool {
-        self.zone.is_some() || sources.iter().any(|source| source.clocks == SourceClocks::Own)
+    fn reach(&self, sources: &[&MeasureSource]) -> RowReach {
+        let shifts_times = self.zone.is_some() || sources.iter().any(|source| source.clocks == SourceClocks::Own);
+        if shifts_times { RowReach::NearbyWindows } else { RowReach::OwnWindow }
     }
 
     /// Adds the doubts that follow from the definitions, whatever the rows are.
@@ -93,8 +111,9 @@ impl DashboardRun<'_> {
     }
 
     /// It gives up the client's turn, which the next query needs.
-    async fn ask(&self, text: QueryText<'_>, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
-        let request = QueryRequest { text, ..QueryRequest::plain(text.sql, self.client) };
+    async fn ask(&self, select: SqlSelect, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
+        let built = Arc::new(BuiltQuery::new(select));
+        let request = QueryRequest::of_built(&built, self.client);
         let result = self.service.answer_by(request, caller, self.deadline).await;
         match &result {
             Ok(result) => self.reads.borrow_mut().extend(&result.reads),
@@ -103,8 +122,10 @@ impl DashboardRun<'_> {
         result.map(|result| (result.rows, result.quality))
     }
 
-    async fn answer(&self, sql: &str, has_own_clocks: bool) -> Result<TileAnswer, QueryError> {
-        let (rows, mut quality) = self.ask(sql.into(), &self.caller).await?;
+    async fn answer(&self, select: SqlSelect, reach: RowReach) -> Result<TileAnswer, QueryError> {
+        // The route has checked the measures. In another zone they may read rows, which the caller itself may not.
+        let (rows, mut quality) = self.ask(select, &Arc::new(self.caller.for_dashboard())).await?;
+        quality.affects_all_times |= reach == RowReach::AnyTime;
         // Without that list any decimal is taken for an amount, also a weight.
         if self.catalog.money().amounts.is_some() {
             quality.doubt_added_currencies();
@@ -113,20 +134,21 @@ impl DashboardRun<'_> {
         if quality.as_of_ms.is_none() && !quality.exact {
             return Err(QueryError::QualityNotMet(quality.first_reason()));
         }
-        let quality = TileQuality::of(&quality, self.catalog.calendar(), has_own_clocks);
+        let quality = TileQuality::of(&quality, self.catalog.calendar(), reach != RowReach::OwnWindow);
         Ok(TileAnswer { rows, quality, has_only_top_groups: false })
     }
 
-    async fn tile_answer(
-        &self,
-        query: &TileSql<'_>,
-        period: &Period,
-        has_own_clocks: bool,
-    ) -> Result<TileAnswer, QueryError> {
-        let answer = self.answer(&query.sql, has_own_clocks).await;
-        let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups(period)).flatten();
+    async fn tile_answer(&self, query: &TileQuery, reach: RowReach) -> Result<TileAnswer, QueryError> {
+        let reach = match query {
+            TileQuery::Totals(request) | TileQuery::Groups(request, _) | TileQuery::Series(request) => {
+                reach.for_measures(&request.measures)
+            }
+            TileQuery::Other(_) => reach,
+        };
+        let answer = self.answer(query.select(), reach).await;
+        let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups()).flatten();
         let Some(top) = top else { return answer };
-        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(&top, has_own_clocks)).await? })
+        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(top, reach)).await? })
     }
 
     /// Where names cannot be read, the ids stay. Gives the quality of the others, by their column.
@@ -135,11 +157,11 @@ impl DashboardRun<'_> {
         let mut qualities = BTreeMap::new();
         for (source, ids) in names::wanted(&shown, self.catalog) {
             let Ok(table) = NameTable::new(source, self.catalog) else { continue };
-            let Some((sql, params)) = table.query(&ids) else { continue };
+            let Some(select) = table.query(&ids) else { continue };
             // The ids are from the caller's own rows.
             let only = self.caller.only.clone().filter(|_| table.has_owner || !self.is_of_dashboard);
             let caller = Arc::new(Caller { only, ..Caller::clone(&self.caller) });
-            if let Ok((rows, quality)) = self.ask(QueryText { sql: &sql, params: Some(&params) }, &caller).await
+            if let Ok((rows, quality)) = self.ask(select, &caller).await
                 && rows.num_rows() > 0
             {
                 found.insert(source, rows);
@@ -153,6 +175,10 @@ impl DashboardRun<'_> {
         by_column
     }
 
+    pub fn fit(&self, measure: &Measure, scope: &RequestScope) -> Measure {
+        scope.fit(measure, &[], self.measures.rates.as_ref()).unwrap_or_else(|| measure.clone())
+    }
+
     /// A ranking of merchants says nothing to one of them.
     fn is_shown(&self, tile: &Tile) -> bool {
         let TileKind::Groups { measure, by, .. } = &tile.kind else { return true };
@@ -163,14 +189,15 @@ impl DashboardRun<'_> {
     pub async fn dashboard(
         &self,
         dashboard: &Dashboard,
-        period: &Period,
+        scope: &RequestScope,
         problem: &dyn Fn(QueryError) -> TileProblem,
     ) -> DashboardDocument {
-        let shown = dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).collect();
-        let queries = TileQueries::new(shown, period, self.catalog);
-        let texts = queries.texts();
-        let has_own_clocks = self.shifts_times(&dashboard.sources());
-        let answers = stream::iter(&texts).map(|query| self.tile_answer(query, period, has_own_clocks));
+        let period = &scope.period;
+        let fitted = |tile: &Tile| Tile { kind: tile.kind.with_measures(|it| self.fit(it, scope)), ..tile.clone() };
+        let shown: Vec<_> = dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).map(fitted).collect();
+        let queries = TileQueries::new(&shown, scope, self.catalog);
+        let reach = self.reach(&dashboard.sources());
+        let answers = stream::iter(&queries.queries).map(|query| self.tile_answer(query, reach));
         let answers: Vec<_> = answers.buffered(QUERIES_AT_ONCE).collect().await;
         let maker = TileMaker { period, catalog: self.catalog, language: self.language, answers: &answers, problem };
         let mut tiles: Vec<_> = queries.tiles.iter().map(|(tile, places)| maker.tile(tile, places)).collect();
@@ -205,7 +232,7 @@ impl DashboardRun<'_> {
     /// The search goes over all groups of the answer, so it is no work for a worker.
     async fn causes(&self, query: &WhyQuery<'_>, answer: TileAnswer) -> Result<ExplanationDocument, WhyError> {
         let measure = query.measure.clone();
-        let period = query.period.clone();
+        let scope = query.scope.clone();
         let columns: Vec<String> = query.columns.iter().map(|it| it.to_string()).collect();
         let currency = query.currency.map(str::to_owned);
         let catalog = self.catalog.clone();
@@ -214,7 +241,7 @@ impl DashboardRun<'_> {
         let search = on_thread(&share, move |limit| {
             allow(&**limit, WorkStep::Holding(answer_bytes(&answer.rows) * SEARCH_FACTOR))?;
             let columns = columns.iter().map(String::as_str).collect();
-            let query = WhyQuery { measure: &measure, columns, period: &period, currency: currency.as_deref() };
+            let query = WhyQuery { measure: &measure, columns, scope: &scope, currency: currency.as_deref() };
             query.document(answer, &catalog, &language)
         });
         self.service.by_deadline(self.deadline, search).await?
@@ -222,7 +249,8 @@ impl DashboardRun<'_> {
 
     pub async fn explanation(&self, query: WhyQuery<'_>) -> Result<ExplanationDocument, WhyError> {
         let sources: Vec<_> = query.measure.sources().into_iter().map(|source| &**source).collect();
-        let mut answer = self.answer(&query.sql(), self.shifts_times(&sources)).await?;
+        let mut answer =
+            self.answer(query.select(), self.reach(&sources).for_measures(std::slice::from_ref(query.measure))).await?;
         self.judge(&[query.measure], &sources, &mut answer.quality);
         let mut document = self.causes(&query, answer).await?;
         let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);

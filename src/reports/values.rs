@@ -4,9 +4,9 @@
 
 use arrow::array::ArrayRef;
 
-use super::causes::SCALE;
-use crate::QueryError;
-use crate::text::{self, AnswerColumn};
+use crate::causes::SCALE;
+use holdfast_query::QueryError;
+use holdfast_query::text::{self, AnswerColumn};
 
 /// With `SCALE` digits after the point, rounded half away from zero.
 pub fn amount(column: &ArrayRef, row: usize) -> Result<Option<i128>, QueryError> {

@@ -8,10 +8,13 @@ use holdfast_model::block::Day;
 use holdfast_model::window::{Calendar, DAY_US, WindowKind};
 use holdfast_model::zone::Tz;
 
-use super::spans::{Comparison, MOST_DAYS, SpanRequest};
-use crate::measures::Measure;
-use crate::measures::select::{MeasureSelect, MerchantDays};
-use crate::text;
+use crate::spans::{Comparison, MOST_DAYS, SpanRequest};
+use holdfast_query::measures::Measure;
+use holdfast_query::measures::branch::QueryTimes;
+use holdfast_query::measures::levels::Moment;
+use holdfast_query::measures::select::MeasureSelect;
+use holdfast_query::sql::builder::{self, SqlExpr, number};
+use holdfast_query::text;
 
 /// Months, quarters and years differ by so many days.
 const LIKE_LENGTHS: u32 = 3;
@@ -100,18 +103,48 @@ impl Period {
         })
     }
 
-    /// With these days, if they are a merchant's.
-    pub fn merchant_days(&self, first: Option<Day>, end: Day) -> Option<MerchantDays> {
-        let start = |zone: Tz, day| zone.calendar().day_start(day);
-        self.zone
-            .map(|zone| MerchantDays { zone, instants: first.map_or(i64::MIN, |it| start(zone, it))..start(zone, end) })
+    /// From the first day of either span to the last.
+    pub fn all_days(&self) -> Range<Day> {
+        let [before, after] = &self.spans;
+        before.start.min(after.start)..before.end.max(after.end)
     }
 
-    /// For a query about both spans.
-    pub fn select<'a>(&self, measures: &[&'a Measure], grain: WindowKind) -> MeasureSelect<'a> {
-        let [before, after] = &self.spans;
-        let days = self.merchant_days(Some(before.start.min(after.start)), before.end.max(after.end));
-        MeasureSelect::new(measures, grain).by_days_of(days)
+    /// For a query about these days, without levels.
+    pub fn times_of(&self, days: Range<Day>) -> QueryTimes {
+        QueryTimes { zone: self.zone, days: Some(days), moments: None }
+    }
+
+    /// For a query about both spans, each as a whole or by its windows.
+    pub fn select<'a>(&self, measures: &[&'a Measure], is_by_window: bool) -> MeasureSelect<'a> {
+        let grain = if is_by_window { self.grain.min(self.unit) } else { self.windows_read() };
+        let moments = measures.iter().any(|it| it.formula.has_level()).then(|| {
+            let of_span = |span| if is_by_window { self.windows(span) } else { vec![self.instants(span)] };
+            let moments = |span| of_span(span).into_iter().filter_map(move |window| self.moment(span, window));
+            self.distinct_spans().flat_map(moments).collect()
+        });
+        MeasureSelect::new(measures, grain, QueryTimes { moments, ..self.times_of(self.all_days()) })
+    }
+
+    /// At which levels are taken for these times. `None`: they have not begun.
+    fn moment(&self, span: usize, times: Range<i64>) -> Option<Moment> {
+        let end_us = times.end.min(self.calendar.day_start(self.today + 1));
+        let last_day = self.calendar.day_of(times.start.max(end_us - 1));
+        let is_now = times.contains(&self.now_us);
+        (times.start <= self.now_us).then_some(Moment { span, start_us: times.start, end_us, last_day, is_now })
+    }
+
+    /// Can the measure have a value for these times? No level has one in the future, and a current one has only the present's.
+    pub fn knows(&self, measure: &Measure, times: &Range<i64>) -> bool {
+        match measure.formula.is_current() {
+            true => times.contains(&self.now_us),
+            false => !measure.formula.has_level() || times.start <= self.now_us,
+        }
+    }
+
+    fn windows(&self, span: usize) -> Vec<Range<i64>> {
+        let starts = self.window_starts(span);
+        let ends = starts.iter().skip(1).copied().chain([self.instants(span).end]);
+        starts.iter().zip(ends).map(|(start, end)| *start..end).collect()
     }
 
     /// For a chart, which shows all of the previous span.
@@ -146,31 +179,40 @@ impl Period {
         self.calendar.day_start(days.start)..cut_us.unwrap_or_else(|| self.calendar.day_start(days.end))
     }
 
-    /// SQL: is `time` in this span?
-    pub fn condition(&self, span: usize, time: &str) -> String {
+    /// Is `time` in this span?
+    pub fn condition(&self, span: usize, time: &SqlExpr) -> SqlExpr {
         let end_us = self.instants(span).end;
         let end = self.day_beginning_at(end_us).map_or_else(|| text::rfc3339_ms(end_us / 1_000), text::day);
-        format!("{time} >= '{}' and {time} < '{end}'", text::day(self.spans[span.min(AFTER)].start))
+        between(time, &text::day(self.spans[span.min(AFTER)].start), &end)
     }
 
-    /// SQL: is `time` in either? The outer bounds stand alone, so that they reach the tables.
-    pub fn in_either(&self, time: &str) -> String {
+    /// Is a row of `select` in this span?
+    pub fn in_span(&self, span: usize, select: &MeasureSelect<'_>) -> SqlExpr {
+        select.in_span(span, self.condition(span, &select.time()))
+    }
+
+    /// Is a row of `select` in either? The outer bounds stand alone, so that they reach the tables.
+    pub fn in_either(&self, select: &MeasureSelect<'_>) -> SqlExpr {
         let [before, after] = &self.spans;
-        let (first, end) = (text::day(before.start.min(after.start)), text::day(before.end.max(after.end)));
-        let bounds = format!("{time} >= '{first}' and {time} < '{end}'");
-        match before.end == after.start && self.cuts_us.is_none() {
-            true => bounds,
-            false => format!("{bounds} and ({} or {})", self.condition(BEFORE, time), self.condition(WHOLE, time)),
+        let days = self.all_days();
+        let bounds = between(&select.time(), &text::day(days.start), &text::day(days.end));
+        if before.end == after.start && self.cuts_us.is_none() {
+            return bounds;
         }
+        // A level's row has the start of its span, which a cut at that very time leaves out.
+        let in_any = self.distinct_spans().map(|span| self.in_span(span, select)).reduce(SqlExpr::or);
+        let by_time = || self.condition(BEFORE, &select.time()).or(self.condition(WHOLE, &select.time()));
+        bounds.and(in_any.filter(|_| select.has_level_spans()).unwrap_or_else(by_time))
     }
 
-    /// SQL: the chart's window that `time` is in. `start_of` gives its start.
-    pub fn window_key(&self, time: &str) -> String {
+    /// The chart's window that `time` is in. `start_of` gives its start.
+    pub fn window_key(&self, time: SqlExpr) -> SqlExpr {
+        let shift = || number(self.week_start);
         match self.grain {
-            WindowKind::Minute | WindowKind::Hour => format!("date_trunc('hour', {time})"),
-            WindowKind::Day => format!("date({time})"),
-            WindowKind::Week => format!("date(date_trunc('week', date({time}) - {})) + {0}", self.week_start),
-            WindowKind::Month => format!("date(date_trunc('month', {time}))"),
+            WindowKind::Minute | WindowKind::Hour => time.truncated("hour"),
+            WindowKind::Day => time.day(),
+            WindowKind::Week => time.day().minus(shift()).truncated("week").day().plus(shift()),
+            WindowKind::Month => time.truncated("month").day(),
         }
     }
 
@@ -208,9 +250,19 @@ impl Period {
     }
 }
 
+fn between(time: &SqlExpr, first: &str, end: &str) -> SqlExpr {
+    time.clone().at_least(builder::text(first)).and(time.clone().below(builder::text(end)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Period {
+        fn written(&self, span: usize) -> String {
+            self.condition(span, &builder::column("t")).to_string().replace(['"', '(', ')'], "").replace("AND", "and")
+        }
+    }
 
     /// A Sunday on which Berlin's clocks go back.
     const DAY: Day = 20_751;
@@ -229,18 +281,18 @@ mod tests {
     #[test]
     fn a_running_span_is_compared_up_to_the_same_hour_of_the_clocks() {
         let today = period(span("today"), 14);
-        assert_eq!(today.condition(BEFORE, "t"), "t >= '2026-10-24' and t < '2026-10-24T12:00:00.000Z'");
-        assert_eq!(today.condition(AFTER, "t"), "t >= '2026-10-25' and t < '2026-10-25T13:00:00.000Z'");
-        assert_eq!(today.condition(WHOLE, "t"), "t >= '2026-10-25' and t < '2026-10-26'");
+        assert_eq!(today.written(BEFORE), "t >= '2026-10-24' and t < '2026-10-24T12:00:00.000Z'");
+        assert_eq!(today.written(AFTER), "t >= '2026-10-25' and t < '2026-10-25T13:00:00.000Z'");
+        assert_eq!(today.written(WHOLE), "t >= '2026-10-25' and t < '2026-10-26'");
         assert_eq!((today.windows_read(), today.uncut().window_starts(AFTER).len()), (WindowKind::Hour, 25));
-        assert_eq!(period(span("yesterday"), 14).condition(BEFORE, "t"), "t >= '2026-10-23' and t < '2026-10-24'");
+        assert_eq!(period(span("yesterday"), 14).written(BEFORE), "t >= '2026-10-23' and t < '2026-10-24'");
         let ahead = period(SpanRequest { days: Some(DAY - 40..DAY + 10), ..SpanRequest::default() }, 14);
-        assert_eq!(ahead.condition(BEFORE, "t"), "t >= '2026-07-27' and t < '2026-09-05'");
+        assert_eq!(ahead.written(BEFORE), "t >= '2026-07-27' and t < '2026-09-05'");
     }
 
     #[test]
     fn a_running_span_is_cut_also_against_last_year_but_not_against_one_of_another_length() {
-        let end = |comparison| period(SpanRequest { comparison, ..span("this_month") }, 14).condition(BEFORE, "t");
+        let end = |comparison| period(SpanRequest { comparison, ..span("this_month") }, 14).written(BEFORE);
         assert_eq!(end(Comparison::Year), "t >= '2025-10-01' and t < '2025-10-25'");
         assert_eq!(end(Comparison::Days(DAY - 54..DAY - 24)), "t >= '2026-09-01' and t < '2026-09-25'");
         assert_eq!(end(Comparison::Days(DAY - 116..DAY - 24)), "t >= '2026-07-01' and t < '2026-10-01'");

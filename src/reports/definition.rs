@@ -9,22 +9,24 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::dashboard::{DashboardConfig, TileConfig};
 use holdfast_model::label::Label;
 use holdfast_model::measure::MeasureFormat;
-use holdfast_model::metric::{Function, Metric};
+use holdfast_model::metric::Metric;
 use holdfast_model::suggestions::advice;
-use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
 use holdfast_rpc::caller::Caller;
 
-use super::names::NameTable;
-use super::period::Period;
-use super::queries::{TileQueries, TileSql};
-use super::spans::SpanRequest;
-use crate::measures::formula::Formula;
-use crate::measures::source::MeasureSource;
-use crate::measures::{DefinitionMistake, Measure, Measures, conversion, expansion, listing};
-use crate::quality::add_new;
-use crate::relational::view_schema;
-use crate::sql::visible_tables;
+use crate::names::NameTable;
+use crate::period::Period;
+use crate::queries::TileQueries;
+use crate::request::RequestScope;
+use crate::spans::SpanRequest;
+use holdfast_query::measures::formula::Formula;
+use holdfast_query::measures::part::PartFunction;
+use holdfast_query::measures::source::MeasureSource;
+use holdfast_query::measures::{self, DefinitionMistake, Measure, Measures};
+use holdfast_query::quality::add_new;
+use holdfast_query::relational::{built_schema, view_schema};
+use holdfast_query::sql::built_query::BuiltQuery;
+use holdfast_query::sql::visible_tables;
 
 const MOST_DASHBOARDS: usize = 200;
 /// Each is a query. A figure counts as one.
@@ -37,7 +39,7 @@ const KINDS: &str = "a tile has one of figures, series, breakdown, ranking, funn
 /// All measures and dashboards of a catalog.
 #[derive(Debug, Default)]
 pub struct Dashboards {
-    pub measures: Measures,
+    pub measures: Arc<Measures>,
     /// The defined ones first.
     all: Vec<Dashboard>,
 }
@@ -53,13 +55,13 @@ pub struct Dashboard {
     is_default: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Tile {
     pub title: Option<Label>,
     pub kind: TileKind,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum TileKind {
     Figure(Arc<Measure>),
     Series(Arc<Measure>),
@@ -85,41 +87,25 @@ pub enum TileKind {
 
 /// Adds the views that measures need, and plans all that is defined.
 pub fn add_to(catalog: &mut Catalog) -> Result<(), DefinitionMistake> {
-    let all = Dashboards::new(catalog)?;
-    let plan = |view: &View, catalog: &Catalog, path: &[&str], what: String| {
-        view_schema(view, catalog).map(drop).map_err(|error| DefinitionMistake::at(path, format!("{what}: {error}")))
-    };
-    for view in conversion::views(&all.measures) {
-        plan(&view, catalog, &["money", "rates"], "the rates cannot be joined".into())?;
-        catalog.add_converting_view(view);
-    }
-    for measure in all.measures.all().iter().filter(|it| it.is_defined()) {
-        let (path, what) = (["measure", &measure.name, "value"], format!("measure '{}'", measure.name));
-        let Some(grain) = expansion::GRAINS.into_iter().find(|grain| measure.has_grain(*grain)) else {
-            return Err(DefinitionMistake::at(
-                &path,
-                format!("{what}: weeks do not fit into months; give its metrics days"),
-            ));
-        };
-        listing::data_type(measure, grain, catalog)
-            .map_err(|error| DefinitionMistake::at(&path, format!("{what}: {error}")))?;
-    }
+    let all = Dashboards::new(Arc::new(measures::add_to(catalog)?), catalog)?;
     for (index, dashboard) in all.all.iter().filter(|it| !it.is_default).enumerate() {
-        let (place, what) = (index.to_string(), format!("dashboard '{}'", dashboard.name));
-        let path = ["dashboard", &place, "tiles"];
-        let period = Period::new(&SpanRequest::default(), &dashboard.measures(), catalog.calendar(), 0);
-        let period = period.map_err(|reason| DefinitionMistake::at(&path, format!("{what}: {reason}")))?;
-        for TileSql { sql, .. } in TileQueries::new(dashboard.tiles.iter().collect(), &period, catalog).texts() {
-            plan(&View { sql, ..View::default() }, catalog, &path, what.clone())?;
+        let place = index.to_string();
+        let wrong = |reason: String| {
+            DefinitionMistake::at(&["dashboard", &place, "tiles"], format!("dashboard '{}': {reason}", dashboard.name))
+        };
+        let period =
+            Period::new(&SpanRequest::default(), &dashboard.measures(), catalog.calendar(), 0).map_err(wrong)?;
+        for query in TileQueries::new(&dashboard.tiles, &RequestScope::of(period), catalog).queries {
+            built_schema(&BuiltQuery::new(query.select()), catalog).map_err(|error| wrong(error.to_string()))?;
         }
     }
     Ok(())
 }
 
 impl Dashboards {
-    pub fn new(catalog: &Catalog) -> Result<Self, DefinitionMistake> {
-        let (mut found, presentation) =
-            (Self { measures: Measures::new(catalog)?, all: Vec::new() }, catalog.presentation());
+    pub fn new(measures: Arc<Measures>, catalog: &Catalog) -> Result<Self, DefinitionMistake> {
+        let mut found = Self { measures, all: Vec::new() };
+        let presentation = catalog.presentation();
         for (column, dimension) in &presentation.dimensions {
             let checked = dimension.names.as_deref().map(|names| NameTable::new(names, catalog)).transpose();
             checked.map_err(|reason| DefinitionMistake::at(&["dimension", column, "names"], reason))?;
@@ -187,7 +173,10 @@ impl Dashboards {
     }
 
     fn kinds(&self, tile: &TileConfig, catalog: &Catalog) -> Result<Vec<TileKind>, String> {
-        let TileConfig { figures, series, breakdown, ranking, funnel, cohorts, rows, by, columns, limit, title } = tile;
+        let TileConfig {
+            figures, series, breakdown, ranking, funnel, cohorts, rows, by, columns, limit, title, ..
+        } = tile;
+        let series = &series.as_ref().and_then(|names| names.all().first().cloned());
         let named = [series, breakdown, ranking, cohorts, rows].into_iter().flatten().count();
         let grouped = breakdown.as_ref().or(ranking.as_ref());
         let refusals = [
@@ -276,7 +265,7 @@ fn steps(measures: Vec<Arc<Measure>>) -> Result<TileKind, String> {
 }
 
 fn cohorts_of(measure: Arc<Measure>) -> Result<TileKind, String> {
-    let is_distinct = matches!(&measure.formula, Formula::Part(part) if part.function == Function::CountDistinct);
+    let is_distinct = matches!(&measure.formula, Formula::Part(part) if part.function == PartFunction::CountDistinct && !part.looks_back());
     match is_distinct && measure.has_grain(WindowKind::Month) {
         true => Ok(TileKind::Cohorts(measure)),
         false => Err(format!(
@@ -310,6 +299,20 @@ fn rows_of(name: &str, columns: &[String], limit: usize, catalog: &Catalog) -> R
 }
 
 impl TileKind {
+    /// With other measures in place of its own.
+    pub fn with_measures(&self, change: impl Fn(&Measure) -> Measure) -> Self {
+        let mut kind = self.clone();
+        let own = match &mut kind {
+            Self::Figure(measure) | Self::Series(measure) | Self::Groups { measure, .. } | Self::Cohorts(measure) => {
+                std::slice::from_mut(measure)
+            }
+            Self::Funnel(measures) => measures,
+            Self::Rows { .. } | Self::Refused { .. } => &mut [],
+        };
+        own.iter_mut().for_each(|measure| *measure = Arc::new(change(measure)));
+        kind
+    }
+
     pub fn measures(&self) -> &[Arc<Measure>] {
         match self {
             Self::Figure(measure) | Self::Series(measure) | Self::Groups { measure, .. } | Self::Cohorts(measure) => {

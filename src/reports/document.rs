@@ -4,15 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_model::label::Label;
-use holdfast_model::measure::{Better, MeasureFormat};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::period::{AFTER, BEFORE, Period};
-use super::tile_quality::TileQuality;
-use crate::measures::Measure;
-use crate::text;
+use crate::period::{AFTER, BEFORE, Period};
+use crate::tile_quality::TileQuality;
+pub use holdfast_query::measures::document::MeasureDocument;
+use holdfast_query::text;
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DashboardList {
@@ -57,23 +55,6 @@ pub struct PreviousSpan {
     pub from: String,
     pub to: String,
     pub until: Option<String>,
-}
-
-/// How a measure is shown.
-#[derive(Debug, Clone, Hash, Serialize, ToSchema)]
-pub struct MeasureDocument {
-    pub name: String,
-    pub label: String,
-    pub description: Option<String>,
-    /// money, number or percent, where 0.12 is 12 %.
-    pub format: &'static str,
-    pub unit: Option<String>,
-    /// After the point. Null: as is usual for the currency.
-    pub digits: Option<u8>,
-    /// more, less or neither.
-    pub better: &'static str,
-    /// Whether `/api/v1/why` can explain its changes.
-    pub explains: bool,
 }
 
 #[derive(Debug, Hash, Serialize, ToSchema)]
@@ -236,47 +217,5 @@ impl SpansDocument {
 impl TileDocument {
     pub fn problem(&self) -> Option<&TileProblem> {
         if let TileContent::Failed { problem } = &self.content { Some(problem) } else { None }
-    }
-}
-
-impl MeasureDocument {
-    /// Of an aggregate that cannot be computed.
-    pub fn named(name: &str) -> Self {
-        let (name, label) = (name.to_owned(), Label::or_name(None, name, ""));
-        Self {
-            name,
-            label,
-            description: None,
-            format: "number",
-            unit: None,
-            digits: None,
-            better: "neither",
-            explains: false,
-        }
-    }
-
-    pub fn of(measure: &Measure, language: &str, explains: bool) -> Self {
-        let pick = |label: &Option<Label>| label.as_ref().and_then(|it| it.pick(language)).map(str::to_owned);
-        let (format, digits) = match measure.format {
-            MeasureFormat::Money => ("money", None),
-            MeasureFormat::Percent => ("percent", Some(1)),
-            MeasureFormat::Number => ("number", Some(if measure.formula.is_whole_number() { 0 } else { 2 })),
-        };
-        Self {
-            name: measure.name.clone(),
-            label: measure.label(language),
-            description: pick(&measure.config.description),
-            format,
-            unit: pick(&measure.config.unit),
-            digits: measure.config.digits.or(digits),
-            // Nothing says whether a metric counts sales or delays.
-            better: match measure.config.better {
-                None if !measure.is_defined() => "neither",
-                None | Some(Better::More) => "more",
-                Some(Better::Less) => "less",
-                Some(Better::Neither) => "neither",
-            },
-            explains,
-        }
     }
 }

@@ -5,16 +5,10 @@
 use holdfast_model::catalog::Catalog;
 use holdfast_model::zone::Tz;
 
-use crate::measures::source::{MeasureSource, SourceClocks};
+use holdfast_query::measures::source::{MeasureSource, SourceClocks};
 
 fn has(sources: &[&MeasureSource], clocks: SourceClocks) -> bool {
     sources.iter().any(|source| source.clocks == clocks)
-}
-
-/// Does a token's zone apply to these sources? In a cluster without `zone_by` it never has.
-pub fn follow_token(sources: &[&MeasureSource], catalog: &Catalog) -> bool {
-    let has_zone_by = catalog.metrics().iter().any(|metric| metric.zone_by.is_some());
-    has(sources, SourceClocks::Own) || has_zone_by && !has(sources, SourceClocks::Cluster)
 }
 
 /// `None`: it has the cluster's clocks.
@@ -27,6 +21,7 @@ pub fn differ(sources: &[&MeasureSource], zone: Option<Tz>, catalog: &Catalog) -
     let has_clusters_days = has(sources, SourceClocks::Cluster);
     match zone {
         Some(_) => has_clusters_days && other_than_clusters(zone, catalog).is_some(),
+        None if has(sources, SourceClocks::InstantsOfOwn) => true,
         None => has(sources, SourceClocks::Own) && (has_clusters_days || has(sources, SourceClocks::Instants)),
     }
 }

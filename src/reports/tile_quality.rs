@@ -12,10 +12,10 @@ use holdfast_model::window::{Calendar, DAY_US};
 use serde::{Serialize, Serializer};
 use utoipa::ToSchema;
 
-use super::period::Period;
-use crate::quality::Quality;
-use crate::subscriptions::DELAYED_MS;
-use crate::text::rfc3339_ms;
+use crate::period::Period;
+use holdfast_query::quality::Quality;
+use holdfast_query::subscriptions::DELAYED_MS;
+use holdfast_query::text::rfc3339_ms;
 
 pub const ALL_TIME: Range<i64> = i64::MIN..i64::MAX;
 

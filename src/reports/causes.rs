@@ -5,7 +5,7 @@
 //! Invariant: causes and rest add up to the change exactly, and so do mix and rate in each. Floating point only chooses the
 //! groups; every number that is told is computed from the integers.
 
-use super::causes_search::{Group, ObservedCell, Search};
+use crate::causes_search::{Group, ObservedCell, Search};
 
 /// Amounts have SCALE digits after the point.
 pub const SCALE: u32 = 12;

@@ -1,6 +1,6 @@
 //! The names of ids and the labels of values, from `[dimension]`. Pure.
 //!
-//! Invariant: only the ids that are shown are looked up, as parameters. An id with no name, or with several, stays as it is.
+//! Invariant: only the ids that are shown are looked up. An id with no name, or with several, stays as it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::label::Label;
 use holdfast_model::schema::ColumnType;
 use holdfast_model::suggestions::advice;
-use serde_json::Value;
 
-use super::values::text_of;
-use crate::measures::select::quoted;
+use crate::comparison::numbered;
+use crate::values::text_of;
+use holdfast_query::sql::builder::{SqlSelect, SqlTable, SqlType, call, column, number, text};
 
 #[derive(Debug)]
 pub struct NameTable {
@@ -51,21 +51,15 @@ impl NameTable {
         })
     }
 
-    /// The SQL and its parameters. `None`: no id can be a key.
-    pub fn query(&self, ids: &BTreeSet<String>) -> Option<(String, String)> {
-        let value = |id: &String| {
-            if self.is_key_int { id.parse::<i64>().ok().map(Value::from) } else { Some(id.clone().into()) }
-        };
-        let values: Vec<Value> = ids.iter().filter_map(value).collect();
-        let [table, key, column] = [&self.table, &self.key, &self.column].map(|name| quoted(name));
+    /// The id, and its least and greatest name. `None`: no id can be a key.
+    pub fn query(&self, ids: &BTreeSet<String>) -> Option<SqlSelect> {
+        let value = |id: &String| if self.is_key_int { id.parse::<i64>().ok().map(number) } else { Some(text(id)) };
+        let values: Vec<_> = ids.iter().filter_map(value).collect();
         // Reads only these ids, whatever the collation. Another spelling may be another merchant's.
-        let key = if self.is_key_text { format!("{key} collate \"binary\"") } else { key };
-        let sql = format!(
-            "select {key} as id, min(cast({column} as text)) as lowest, max(cast({column} as text)) as highest \
-             from {table} where {key} in ({}) group by 1",
-            vec!["?"; values.len()].join(", ")
-        );
-        (!values.is_empty()).then(|| (sql, Value::from(values).to_string()))
+        let key = if self.is_key_text { column(&self.key).by_bytes() } else { column(&self.key) };
+        let [lowest, highest] = ["min", "max"].map(|it| call(it, [column(&self.column).cast(SqlType::Text)]));
+        let select = numbered(vec![key.clone(), lowest, highest], SqlTable::named(&self.table)).group_by([0]);
+        (!values.is_empty()).then(|| select.filter([key.among(values)]))
     }
 }
 

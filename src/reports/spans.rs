@@ -114,9 +114,9 @@ impl SpanRequest {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tile_quality::parse_day;
     use super::*;
-    use crate::text;
+    use crate::tile_quality::parse_day;
+    use holdfast_query::text;
 
     /// The span and the one that it is compared with, each from its first day to its last.
     fn spans(name: &str, comparison: Comparison, today: &str) -> [String; 2] {

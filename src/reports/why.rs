@@ -10,23 +10,23 @@ use arrow::datatypes::DataType;
 use hashbrown::HashMap;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::measure::MeasureFormat;
-use holdfast_model::metric::Function;
 use holdfast_model::money::currency_digits;
 use holdfast_rpc::caller::Caller;
 
-use super::causes::{self, Amounts, Cell, Effect, Kind, SCALE, Unexplained};
-use super::comparison::grouped_select;
-use super::document::{CauseDocument, CauseGroup, EffectDocument, ExplanationDocument, MeasureDocument, SpansDocument};
-use super::names::column_label;
-use super::period::{AFTER, BEFORE, Period};
-use super::tiles::TileAnswer;
-use super::values::{amount, decimal_text, text_of, too_large};
-use crate::QueryError;
-use crate::measures::Measure;
-use crate::measures::formula::{Arithmetic, Formula, Part};
-use crate::measures::select::{aggregate, quoted};
-use crate::measures::source::MeasureSource;
-use crate::quality::add_new;
+use crate::causes::{self, Amounts, Cell, Effect, Kind, SCALE, Unexplained};
+use crate::comparison::numbered;
+use crate::document::{CauseDocument, CauseGroup, EffectDocument, ExplanationDocument, MeasureDocument, SpansDocument};
+use crate::names::column_label;
+use crate::period::{AFTER, BEFORE};
+use crate::request::RequestScope;
+use crate::tiles::TileAnswer;
+use crate::values::{amount, decimal_text, text_of, too_large};
+use holdfast_query::QueryError;
+use holdfast_query::measures::Measure;
+use holdfast_query::measures::formula::{Arithmetic, Formula};
+use holdfast_query::measures::part::{Part, PartFunction};
+use holdfast_query::quality::add_new;
+use holdfast_query::sql::builder::{SqlSelect, SqlType, column, count_rows, number};
 
 pub const MOST_COLUMNS: usize = 6;
 /// For each span: numerator, denominator, rows, and amounts without a rate.
@@ -67,7 +67,7 @@ pub fn usual_columns<'a>(measure: &'a Measure, offered: Option<&[String]>, calle
 pub struct WhyQuery<'a> {
     pub measure: &'a Measure,
     pub columns: Vec<&'a str>,
-    pub period: &'a Period,
+    pub scope: &'a RequestScope,
     /// For a measure that is shown apart.
     pub currency: Option<&'a str>,
 }
@@ -75,59 +75,56 @@ pub struct WhyQuery<'a> {
 impl WhyQuery<'_> {
     /// How many sales are behind a group says how much of its change is chance.
     fn row_count(&self) -> Measure {
-        let count = |source: &Arc<MeasureSource>| {
-            let source = source.clone();
-            let argument = source.row_count.as_deref().map_or_else(|| "1".to_owned(), quoted);
-            Formula::Part(Arc::new(Part {
-                source,
-                function: Function::Sum,
-                argument,
-                is_whole_number: true,
-                sums_doubles: false,
-                money: None,
-                ambiguity: None,
-            }))
+        let count = |part: &Arc<Part>| {
+            let argument = part.source.row_count.as_deref().map_or_else(|| number(1), column);
+            let tally = Part::tally(part.source.clone(), argument);
+            Formula::Part(Arc::new(Part { first_by: part.first_by.clone(), level: part.level.clone(), ..tally }))
         };
-        let counts = self.measure.sources().into_iter().map(count);
-        let formula = counts.reduce(|sum, more| sum.binary(Arithmetic::Add, more)).expect("a measure has a source");
-        Measure { formula, ..self.measure.clone() }
+        let mut counts = Vec::new();
+        add_new(&mut counts, self.measure.formula.parts().into_iter().map(count));
+        let formula = counts.into_iter().reduce(|sum, more| sum.binary(Arithmetic::Add, more));
+        Measure { formula: formula.expect("a measure has a part"), ..self.measure.clone() }
     }
 
     /// The columns, the currency, and each span's numbers.
-    pub fn sql(&self) -> String {
-        let (formula, rows, period) = (&self.measure.formula, self.row_count(), self.period);
-        let select = period.select(&[self.measure, &rows], period.windows_read());
+    pub fn select(&self) -> SqlSelect {
+        let formula = &self.measure.formula;
+        let period = &self.scope.period;
+        let rows = self.row_count();
+        let select = period.select(&[self.measure, &rows], false);
         let select = if formula.has_distinct_count() { select.into_subquery() } else { select };
-        let (time, currency) = (select.time(), self.measure.apart_by());
+        let currency = self.measure.apart_by();
         let keys: Vec<_> = self.columns.iter().copied().chain(currency).collect();
-        let (mut relation, condition) = (select.relation(&keys), period.in_either(&time) + &select.filter());
+        let mut relation =
+            select.relation(&keys.iter().copied().chain(self.scope.filtered_columns()).collect::<Vec<_>>());
+        let conditions =
+            || [period.in_either(&select)].into_iter().chain(select.conditions()).chain(self.scope.conditions());
         let (numerator, denominator) =
             formula.as_ratio().unwrap_or_else(|| (formula.clone(), Formula::Number("0".into())));
-        let mut columns: Vec<_> = self.columns.iter().map(|name| quoted(name)).collect();
-        columns.push(currency.map_or_else(|| "0".into(), quoted));
+        let mut columns: Vec<_> = self.columns.iter().map(|name| column(name)).collect();
+        columns.push(currency.map_or_else(|| number(0), column));
         let mut shares = Vec::new();
         for span in [BEFORE, AFTER] {
-            let (within, share) =
-                (period.condition(span, &time), |part: &Arc<Part>| select.column(&format!("share {span} of"), part));
+            let within = period.in_span(span, &select);
+            let share = |part: &Arc<Part>| select.column(&format!("share {span} of"), part);
             let of_part = |part: &Arc<Part>| match part.function {
-                Function::CountDistinct => aggregate(Function::Sum, &share(part), None),
+                PartFunction::CountDistinct => PartFunction::Sum.over(column(&share(part)), None),
                 _ => select.part_value(part, Some(&within)),
             };
-            columns.extend([&numerator, &denominator, &rows.formula].map(|formula| formula.sql(&of_part)));
-            columns.push(select.lacking_rates(formula, Some(&within)).unwrap_or_else(|| "0".into()));
-            for part in formula.parts().into_iter().filter(|part| part.function == Function::CountDistinct) {
-                let (value, apart) =
-                    (select.argument(part), currency.map(|it| format!(", {}", quoted(it))).unwrap_or_default());
-                let rows = format!("count(*) filter (where {within}) over (partition by {value}{apart})");
-                let own =
-                    format!("case when {within} and {value} is not null then cast(1 as decimal(15,14)) / {rows} end");
-                add_new(&mut shares, [format!("{own} as {}", share(part))]);
+            columns.extend([&numerator, &denominator, &rows.formula].map(|formula| formula.expression(&of_part)));
+            columns.push(select.lacking_rates(formula, Some(&within)).unwrap_or_else(|| number(0)));
+            for part in formula.parts().into_iter().filter(|part| part.function == PartFunction::CountDistinct) {
+                let value = select.argument(part);
+                let alike = [value.clone()].into_iter().chain(currency.map(column)).collect();
+                let rows = count_rows().filtered(Some(within.clone())).over(alike, Vec::new());
+                let own = number(1).cast(SqlType::Decimal { digits: 15, scale: 14 }).divided_by(rows);
+                add_new(&mut shares, [own.only_if(within.clone().and(value.present())).named(&share(part))]);
             }
         }
         if !shares.is_empty() {
-            relation = format!("(select *, {} from {relation} as counted where {condition})", shares.join(", "));
+            relation = SqlSelect::all_and(shares, relation).filter(conditions()).into_table();
         }
-        grouped_select(&columns, &relation, &condition, 1..=keys.len())
+        numbered(columns, relation).filter(conditions()).group_by(0..keys.len())
     }
 
     /// The currency, and the answer's rows that have it.
@@ -228,7 +225,7 @@ impl WhyQuery<'_> {
         Ok(ExplanationDocument {
             measure,
             currency,
-            spans: SpansDocument::of(self.period),
+            spans: SpansDocument::of(&self.scope.period),
             before: text(found.before),
             after: text(found.after),
             change: text(found.after - found.before),

@@ -1,8 +1,8 @@
-//! Dashboards: tiles of measures for a span of days, in a merchant's words, and why a measure has changed.
+//! reports: one typed request for measures, and what is made of it: dashboards, and why a measure has changed.
 //!
 //! ```text
-//! [[dashboard]] ─▶ definition ─┬─ queries ─▶ SQL ─▶ the executors ─▶ tiles ─▶ names ─▶ document
-//!          request ─▶ period ──┴─ why ─────▶ SQL ─▶ the executors ─▶ causes ─╯
+//! [[dashboard]] ─▶ definition ─▶ queries ─┬─ request ─▶ syntax tree ─▶ the SQL engine ─▶ tiles ─▶ names ─▶ document
+//!                                    why ─╯
 //! ```
 //!
 //! Invariant: a dashboard is ordinary queries with its caller's keys, so each tile has the quality of an answer. It tells that quality
@@ -15,10 +15,13 @@ mod comparison;
 mod dashboard_service;
 pub mod dashboards_http;
 pub mod definition;
+mod definitions_service;
 pub mod document;
+mod filter;
 mod names;
 mod period;
 mod queries;
+mod request;
 mod spans;
 pub mod tile_quality;
 mod tiles;

@@ -19,6 +19,7 @@
 //! | [`gate`] | takes rows over HTTP; moves batches from mq to kv, each once |
 //! | [`slave`] | folds kv's chunks into metrics and writes them to hot, cache and cold |
 //! | [`query`] | answers SQL from hot, cache and cold, and states each answer's quality |
+//! | [`reports`] | requests for measures, dashboards and explanations, on top of query |
 //! | [`master`] | decides which node does which task; no row passes through it |
 //! | [`member`] | every node's side of that: runs its tasks, with or without masters |
 //! | [`admin`] | status page, operators' API, metrics |
@@ -46,7 +47,7 @@
 //! ```
 //!
 //! Each folder is a crate, and imports follow the arrows, over any distance. None of the seven in the middle imports
-//! another one; they talk through [`rpc`] and the tiers.
+//! another one; they talk through [`rpc`] and the tiers. [`reports`] is between query and config.
 //!
 //! # What a file's name says
 //!

@@ -3,7 +3,7 @@
 Exits with 1 unless the planted cause comes first in 95 % of the shops, every answer's parts add up exactly, and its
 totals and its causes' own numbers are those of the orders that were sent.
 
-The shops are like those of src/query/dashboards/causes_shops_tests.rs, whose header says what they assume.
+The shops are like those of src/reports/causes_shops_tests.rs, whose header says what they assume.
 """
 
 import argparse

@@ -100,6 +100,7 @@ SETUPS = {
         ],
         before={"holdfast token": f"cp {LATEST_CONFIG} holdfast.toml"},
     ),
+    "requests.md": Setup(SHOP),
     "services.md": Setup(["export KAFKA_PASSWORD=example"]),
     "sql.md": Setup(SHOP, wait_for={"--max-age": "holdfast query 'select sum(gmv) from gmv_day' --max-age 2s"}),
     "time.md": Setup(SHOP),

@@ -42,7 +42,7 @@ fn results_of_a_former_where_are_not_exact() {
     let Some(database) = Kind::MariaDb.start_if_installed(&[]) else { return };
     database.sql(
         "create table shop.orders (id int primary key, shop int, at timestamp null); \
-         insert into shop.orders values (1, 1, now()), (2, 1, now()), (3, 1, now())",
+         insert into shop.orders values (1, 1, now()), (2, 1, now()), (3, 1, now()), (4, 1, now())",
     );
     let mut cluster = Cluster::empty();
     cluster.write("holdfast.toml", &CONFIG.replace("PORT", &database.port().to_string()));
@@ -53,12 +53,6 @@ fn results_of_a_former_where_are_not_exact() {
     cluster.add_process("rest", &[&node[..], &places].concat());
     cluster.add("slave", &[]);
     cluster.wait_ready_all();
-    // A new cluster's first records are in the former format, which has no room for a `where`.
-    cluster.wait("the slave knows the new cluster version", |cluster| {
-        let version = cluster.client.get(cluster.http("slave"), "/api/v1/cluster")?["cluster_version"].clone();
-        if version.as_u64() >= Some(6) { Ok(()) } else { Err(version.to_string()) }
-    });
-    database.sql("insert into shop.orders values (4, 1, now())");
     wait_exact(&mut cluster, 4);
 
     cluster.node("slave").kill();

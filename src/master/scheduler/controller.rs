@@ -446,7 +446,10 @@ impl Controller {
         if has_moved && self.fitness.should_step_aside(now_ms, group.catalog, &self.config.me) {
             effects.push(Effect::StepAside);
         }
-        let mut conditions = alarms::conditions(now_ms, group, &self.sessions, &self.required_tasks);
+        // Tasks that wait for the version may well have nodes.
+        let is_early = self.awaits_version(group) && group.catalog.nodes().next().is_some();
+        let required = if is_early { &BTreeSet::new() } else { &self.required_tasks };
+        let mut conditions = alarms::conditions(now_ms, group, &self.sessions, required);
         conditions.push(self.fitness.condition());
         conditions.push(upgrade::outdated_nodes(group.catalog, &self.sessions));
         conditions.extend(self.config.manual.iter().map(|tier| self.health.alarm(*tier, group)));
@@ -455,15 +458,23 @@ impl Controller {
         for (name, change) in self.alarms.changes(now_ms, group, conditions) {
             self.propose(now_ms, Purpose::Incident(name), false, change, effects);
         }
-        if self.upgrade.is_due(now_ms, &self.config.me, group, &self.sessions) {
-            let change = CatalogChange::RaiseVersion(ClusterVersion::NEWEST);
-            self.propose(now_ms, Purpose::RaiseVersion, false, change, effects);
-        }
+        self.raise_version(now_ms, group, effects);
         self.define(now_ms, group, effects);
         self.drain_again(now_ms, group, effects);
         self.forget_nodes(now_ms, group, effects);
         self.end_tasks(now_ms, group, effects);
         self.weigh_tasks(now_ms, group);
+    }
+
+    pub(super) fn raise_version(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
+        if self.upgrade.is_due(now_ms, &self.config.me, group, &self.sessions) {
+            let change = CatalogChange::RaiseVersion(ClusterVersion::NEWEST);
+            self.propose(now_ms, Purpose::RaiseVersion, false, change, effects);
+        }
+    }
+
+    pub(super) fn awaits_version(&self, group: &GroupView<'_>) -> bool {
+        self.upgrade.is_awaited(&self.config.me, group, &self.sessions)
     }
 
     fn judge_tiers(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {

@@ -91,7 +91,7 @@ impl Controller {
         }
         self.drained.forget(&node);
         // While a command that moves tasks is pending, the node joins without tasks. The next plan gives it its share.
-        let moves = match self.proposals.may_move(now_ms) && !self.awaits_tiers() {
+        let moves = match self.proposals.may_move(now_ms) && !self.awaits_tiers() && !self.awaits_version(group) {
             true => self.plan(group, Some(&profile)),
             false => Vec::new(),
         };
@@ -179,6 +179,9 @@ impl Controller {
         // Nodes that have joined meanwhile must not get tasks before there are definitions.
         if self.awaits_tiers() || self.is_plan_due && !self.define(now_ms, group, effects) {
             return;
+        }
+        if self.awaits_version(group) {
+            return self.raise_version(now_ms, group, effects);
         }
         if self.proposals.may_move(now_ms) {
             self.pending_lost.retain(|node, (boot, _)| {

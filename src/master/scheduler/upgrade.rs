@@ -1,6 +1,7 @@
 //! Decides when the cluster version rises. Pure.
 //!
 //! Invariant: it rises only while every node of the catalog and every master is connected and reads the new version, and none holds it.
+//! A new cluster's tasks wait for it.
 
 use holdfast_model::format::version::{ClusterVersion, UpgradeWait};
 use holdfast_model::incident::{IncidentKind, OUTDATED_NODES};
@@ -16,6 +17,8 @@ use crate::catalog::ClusterCatalog;
 pub const GRACE_MS: i64 = 600_000;
 /// An offer that was lost is repeated sooner.
 const REFUSED_MS: i64 = 2_000;
+/// A majority of a new cluster's masters waits so long for the others. Then it works without them, in the former version.
+const FOUNDING_MS: i64 = 5_000;
 
 #[derive(Debug, Default)]
 pub struct Upgrade {
@@ -24,6 +27,8 @@ pub struct Upgrade {
     checked_ms: Option<i64>,
     /// It has no earlier release to go back to.
     is_new_cluster: bool,
+    /// For so long this master has looked at the nodes.
+    watched_for_ms: i64,
 }
 
 impl Upgrade {
@@ -36,6 +41,7 @@ impl Upgrade {
     pub fn is_due(&mut self, now_ms: i64, me: &NodeName, group: &GroupView<'_>, sessions: &NodeSessions) -> bool {
         // A clock that jumps must not end the grace period.
         let passed_ms = self.checked_ms.replace(now_ms).map_or(0, |before_ms| (now_ms - before_ms).clamp(0, 1_000));
+        self.watched_for_ms += passed_ms;
         match self.wait(me, group, sessions) {
             Some(UpgradeWait::Grace { left_ms }) => {
                 self.ready_for_ms += passed_ms;
@@ -46,6 +52,16 @@ impl Upgrade {
         }
         self.ready_for_ms = 0;
         false
+    }
+
+    /// Must the first tasks wait for the version? Records of the former one lack checks, and outlast an owner that fails.
+    pub fn is_awaited(&self, me: &NodeName, group: &GroupView<'_>, sessions: &NodeSessions) -> bool {
+        group.catalog.last_epoch() == 0
+            && match self.wait(me, group, sessions) {
+                Some(UpgradeWait::Grace { .. }) => true,
+                Some(UpgradeWait::Absent(_)) => self.watched_for_ms < FOUNDING_MS,
+                Some(UpgradeWait::Behind(_) | UpgradeWait::Held(_)) | None => false,
+            }
     }
 
     /// For a feature that needs the newest version.

@@ -47,6 +47,46 @@ fn a_new_cluster_has_the_newest_version_at_once_and_its_nodes_learn_it() {
     assert!(world.nodes.values().all(|node| node.directory.as_ref().is_some_and(|it| it.cluster_version == NEWEST)));
 }
 
+/// The masters 1 to 3 have just begun, and only the first one's node runs.
+fn founded(offer: Option<VersionOffer>) -> World {
+    let mut world = World::new(1);
+    world.masters.addresses = (1..=3).map(|id| (id, format!("n{id}:1"))).collect();
+    world.me = name(1);
+    world.elect();
+    world.offer = offer;
+    world.start(1);
+    world
+}
+
+fn has_owners(world: &World) -> bool {
+    world.catalog.tasks().any(|(_, now)| now.owner.is_some())
+}
+
+#[test]
+fn i1_no_task_of_a_new_cluster_begins_with_the_former_version() {
+    let mut world = founded(UPGRADED);
+    for step in 0..60 {
+        if step == 20 {
+            world.start(2);
+            world.start(3);
+        }
+        world.pass(50);
+        assert!(!has_owners(&world) || world.catalog.cluster_version() == NEWEST, "{step}");
+    }
+    assert!(has_owners(&world));
+    assert_eq!(world.catalog.incidents().open().chain(world.catalog.incidents().past()).count(), 0);
+}
+
+#[test]
+fn a_new_cluster_begins_with_the_former_version_if_a_node_needs_that_or_a_master_stays_away() {
+    for (offer, wait_ms) in [(None, 1_000), (configured(FORMER), 1_000), (UPGRADED, 6_000)] {
+        let mut world = founded(offer);
+        world.pass(wait_ms);
+        assert!(has_owners(&world), "{offer:?}");
+        assert_eq!(world.catalog.cluster_version(), FORMER);
+    }
+}
+
 #[test]
 fn the_version_rises_ten_minutes_after_the_last_upgrade_and_a_node_can_go_back_until_then() {
     let mut world = cluster(None);

@@ -26,10 +26,13 @@ pub enum SuspicionCause {
     Label = 4,
     /// The rows are right again once the log has passed it, so it needs no comparison.
     PassingPartition = 5,
+    /// A comparison could not tell whether an inserted row is an archived one. No later one can, so an operator ends it.
+    AmbiguousInsert = 6,
 }
 
 impl SuspicionCause {
-    const ALL: &[Self] = &[Self::Swap, Self::Restore, Self::OldInsert, Self::Label, Self::PassingPartition];
+    const ALL: &[Self] =
+        &[Self::Swap, Self::Restore, Self::OldInsert, Self::Label, Self::PassingPartition, Self::AmbiguousInsert];
 
     /// What its stream adds to the table's incarnation.
     pub fn incarnation_bits(self) -> u64 {
@@ -52,6 +55,7 @@ impl SuspicionCause {
             Self::OldInsert => DoubtCode::OldRowInserted,
             Self::Label => DoubtCode::LabelUnknown,
             Self::PassingPartition => DoubtCode::PartitionPassed,
+            Self::AmbiguousInsert => DoubtCode::OldRowAmbiguous,
         }
     }
 }

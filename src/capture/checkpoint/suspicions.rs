@@ -8,21 +8,19 @@ use holdfast_model::block::Day;
 use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
 use serde::{Deserialize, Serialize};
 
-use crate::compare::inserted_rows::InsertedRows;
-use crate::compare::old_inserts::OldInserts;
+use crate::compare::unsettled_inserts::UnsettledInserts;
 use crate::position::LogPlace;
+
+/// No verification clears it, and no reading that an operator has not ordered.
+const AMBIGUOUS: SuspicionCause = SuspicionCause::AmbiguousInsert;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableSuspicions {
     last_number: u64,
     open: BTreeMap<SuspicionCause, OpenSuspicion>,
-    /// The old rows that were inserted since the last verification began.
-    #[serde(skip_serializing_if = "InsertedRows::is_empty")]
-    later_inserts: InsertedRows,
-    /// Those from before it began, until it succeeds. Each may replace an archived row only once.
-    #[serde(skip_serializing_if = "InsertedRows::is_empty")]
-    compared_inserts: InsertedRows,
+    #[serde(skip_serializing_if = "UnsettledInserts::is_unused")]
+    pub inserts: UnsettledInserts,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +47,7 @@ enum SuspicionStage {
 
 impl TableSuspicions {
     pub fn is_unused(&self) -> bool {
-        self.last_number == 0
+        self.last_number == 0 && self.inserts.is_unused()
     }
 
     pub fn open(&self) -> impl Iterator<Item = (SuspicionCause, OpenSuspicion)> + '_ {
@@ -58,7 +56,7 @@ impl TableSuspicions {
 
     /// A partition that has passed needs one only if another owner has seen it, since only that one knew where it ends.
     pub fn need_verification(&self) -> bool {
-        self.open().any(|(cause, open)| {
+        self.open().filter(|(cause, _)| *cause != AMBIGUOUS).any(|(cause, open)| {
             cause != SuspicionCause::PassingPartition || open.place.is_none() && open.stage != SuspicionStage::Lasting
         })
     }
@@ -101,41 +99,38 @@ impl TableSuspicions {
         }
     }
 
-    pub fn add_old_inserts(&mut self, found: &OldInserts) {
-        self.later_inserts.times.add(&found.times);
-        for row in &found.changed {
-            let is_later = self.later_inserts.times.contains(Some(row.time));
-            if is_later { &mut self.later_inserts } else { &mut self.compared_inserts }.add_changed(*row);
+    /// What outlasts a reading.
+    pub fn after_reading(&self) -> Self {
+        let open = self.open().filter(|(cause, _)| *cause == AMBIGUOUS).collect();
+        Self { last_number: self.last_number, open, inserts: UnsettledInserts::default() }
+    }
+
+    /// To be called before a reading, which seals the gap.
+    pub fn accept_ambiguity(&mut self) {
+        self.open.remove(&AMBIGUOUS);
+    }
+
+    /// This is from a checkpoint, which lists few inserts and may be older than what the process has `known`.
+    pub fn keep_inserts_of(&mut self, known: &Self) {
+        self.inserts = known.inserts.clone();
+        if let Some(open) = known.open.get(&AMBIGUOUS) {
+            self.adopt(AMBIGUOUS, open.gap);
         }
-    }
-
-    /// All old rows whose inserts are not cleared.
-    pub fn old_inserts(&self) -> InsertedRows {
-        let mut all = self.compared_inserts.clone();
-        all.unite(&self.later_inserts);
-        all
-    }
-
-    /// Those of them that the running verification clears.
-    pub fn compared_inserts(&self) -> InsertedRows {
-        self.compared_inserts.clone()
-    }
-
-    /// The verification's corrections are counted.
-    pub fn forget_compared_inserts(&mut self) {
-        self.compared_inserts = InsertedRows::default();
     }
 
     /// Gives those that it can clear.
     pub fn begin_verification(&mut self) -> Vec<(SuspicionCause, OpenSuspicion)> {
-        self.compared_inserts.unite(&std::mem::take(&mut self.later_inserts));
+        self.inserts.begin_comparison();
         let waiting = self.open.values_mut().filter(|open| open.stage == SuspicionStage::Waiting);
         waiting.for_each(|open| open.stage = SuspicionStage::Verifying);
-        self.open().collect()
+        self.open().filter(|(cause, _)| *cause != AMBIGUOUS).collect()
     }
 
     /// The verification has succeeded. False: there was another cause meanwhile, so the gap stays.
     pub fn begin_closing(&mut self, cause: SuspicionCause, gap: SuspicionGap) -> bool {
+        if cause == SuspicionCause::OldInsert && !self.inserts.later.is_empty() {
+            return false;
+        }
         let open = self.open.get_mut(&cause).filter(|open| {
             open.gap == gap && matches!(open.stage, SuspicionStage::Verifying | SuspicionStage::Closable)
         });
@@ -151,6 +146,7 @@ impl TableSuspicions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::old_inserts::OldInserts;
 
     const SWAP: SuspicionCause = SuspicionCause::Swap;
 
@@ -189,16 +185,30 @@ mod tests {
     #[test]
     fn i3_an_old_insert_is_left_to_the_first_verification_that_begins_after_it_and_succeeds() {
         let mut suspicions = TableSuspicions::default();
-        let compared = |it: &TableSuspicions| [1, 2].map(|time| it.compared_inserts().times.contains(Some(time)));
-        let of_time = |time| OldInserts { times: vec![time], ..OldInserts::default() };
-        suspicions.add_old_inserts(&of_time(1));
+        let compared = |it: &TableSuspicions| [1, 2].map(|time| it.inserts.compared.may_have_unlisted(Some(time)));
+        let of_time = |time| OldInserts { unsure_times: vec![time], ..OldInserts::default() };
+        suspicions.inserts.add(&of_time(1));
         suspicions.begin_verification();
         suspicions.begin_verification();
-        suspicions.add_old_inserts(&of_time(2));
+        suspicions.inserts.add(&of_time(2));
         assert_eq!(compared(&suspicions), [true, false]);
-        suspicions.forget_compared_inserts();
+        suspicions.inserts.settle();
         suspicions.begin_verification();
         assert_eq!(compared(&suspicions), [false, true]);
+    }
+
+    #[test]
+    fn i1_an_ambiguous_insert_outlasts_verifications_checkpoints_and_readings_until_it_is_accepted() {
+        let mut known = TableSuspicions::default();
+        let gap = known.raise(AMBIGUOUS, Some(70), None, 10).expect("it is the first");
+        let mut suspicions = TableSuspicions::default();
+        suspicions.keep_inserts_of(&known);
+        assert!(!suspicions.need_verification() && suspicions.begin_verification().is_empty());
+        raise(&mut suspicions, 11);
+        let mut read = suspicions.after_reading();
+        assert_eq!(Vec::from_iter(read.open().map(|(_, open)| open.gap)), [gap]);
+        read.accept_ambiguity();
+        assert_eq!(read.open().count(), 0);
     }
 
     #[test]

@@ -18,9 +18,9 @@ use holdfast_tiers::archive::file_service::{Compute, OffThread};
 
 use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
-use super::difference::{difference, inserted, moved};
-use super::inserted_rows::InsertedRows;
+use super::difference::{ComparedDifference, InsertTraces, difference, moved};
 use super::range_sums::{RangeSums, ranges_of};
+use super::unsettled_inserts::UnsettledInserts;
 use crate::blocking_error::WorkError;
 
 /// About so many rows of both sides are in memory at a time.
@@ -88,6 +88,7 @@ pub struct PartitionDifference {
     groups: Vec<Vec<StoredRows>>,
     unreadable: i64,
     archived: ArchivingRule,
+    is_ambiguous: bool,
 }
 
 fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
@@ -141,10 +142,10 @@ impl TableComparison {
     }
 
     /// Once both sides are whole. The arguments are the rule's fields.
-    pub async fn archiving_rule(&self, at_us: i64, inserted: InsertedRows) -> Result<ArchivingRule, WorkError> {
+    pub async fn archiving_rule(&self, at_us: i64, inserts: UnsettledInserts) -> Result<ArchivingRule, WorkError> {
         let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
-        let unmoved = ArchivingRule { at_us, inserted, moved: Arc::default() };
-        let mut all = self.traces_of_inserts(unmoved.clone()).await?;
+        let unmoved = ArchivingRule::new(at_us, inserts);
+        let InsertTraces { listed: mut all, mut possible } = self.traces_of_inserts(unmoved.clone()).await?;
         for partition in (0..partitions).filter(|_| table.history.archives()) {
             let mut difference = self.difference(PartitionId(partition as u16), &unmoved).await?;
             while let Some(rows) = difference.next_part().await? {
@@ -152,19 +153,21 @@ impl TableComparison {
             }
         }
         all.sort_unstable();
-        Ok(ArchivingRule { moved: all.into(), ..unmoved })
+        possible.sort_unstable();
+        Ok(ArchivingRule { moved: all.into(), maybe_moved: possible.into(), ..unmoved })
     }
 
     /// Both sides have these rows, so no difference shows them.
-    async fn traces_of_inserts(&self, archived: ArchivingRule) -> Result<Vec<u64>, WorkError> {
-        if archived.inserted.is_empty() {
-            return Ok(Vec::new());
+    async fn traces_of_inserts(&self, archived: ArchivingRule) -> Result<InsertTraces, WorkError> {
+        if archived.inserts.compared.is_empty() {
+            return Ok(InsertTraces::default());
         }
         self.run(move |Sides { table, file, partitions, .. }| {
-            let mut traces = Vec::from_iter(archived.inserted.changed().iter().map(|row| row.trace));
+            let listed = archived.inserts.compared.changed().map(|row| row.trace).collect();
+            let mut traces = InsertTraces { listed, possible: Vec::new() };
             let all = partitions.iter().flat_map(|sides| &sides.stored);
             for stored in all.filter(|stored| stored.side == ComparedSide::Database) {
-                traces.extend(inserted(table, &file.read(table, stored)?, &archived)?);
+                traces.add(table, &file.read(table, stored)?, &archived)?;
             }
             Ok(traces)
         })
@@ -176,7 +179,8 @@ impl TableComparison {
         partition: PartitionId,
         archived: &ArchivingRule,
     ) -> Result<PartitionDifference, WorkError> {
-        let (group_rows, archived) = (self.group_rows, archived.clone());
+        let group_rows = self.group_rows;
+        let archived = ArchivingRule { may_be_spent: archived.inserts.may_be_spent_in(partition), ..archived.clone() };
         self.run(move |Sides { table, folder, file, partitions }| {
             let sides = &partitions[usize::from(partition.0)];
             let group_of = sides.sums.groups(group_rows);
@@ -193,13 +197,18 @@ impl TableComparison {
                 }
             }
             let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable);
-            Ok(PartitionDifference { table, file, groups, unreadable, archived })
+            Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous: false })
         })
         .await
     }
 }
 
 impl PartitionDifference {
+    /// As [`ComparedDifference::is_ambiguous`], of the parts so far.
+    pub fn is_ambiguous(&self) -> bool {
+        self.is_ambiguous
+    }
+
     /// The next part, with the table's columns and the weight. It may be empty.
     pub async fn next_part(&mut self) -> Result<Option<RecordBatch>, WorkError> {
         let (table, file, archived) = (self.table.clone(), self.file.clone(), self.archived.clone());
@@ -207,13 +216,16 @@ impl PartitionDifference {
             (None, 0) => return Ok(None),
             (None, _) => unreadable_rows(&table, std::mem::take(&mut self.unreadable)).map_err(anyhow::Error::from),
             (Some(group), _) => {
-                let compare = move || {
+                let compare = move || -> anyhow::Result<ComparedDifference> {
                     let side = |side: ComparedSide| -> anyhow::Result<Vec<RecordBatch>> {
                         group.iter().filter(|it| it.side == side).map(|stored| file.read(&table, stored)).collect()
                     };
                     Ok(difference(&table, (&side(ComparedSide::Database)?, &side(ComparedSide::Counted)?), &archived)?)
                 };
-                OffThread.run(compare).await
+                OffThread.run(compare).await.map(|ComparedDifference { rows, is_ambiguous }| {
+                    self.is_ambiguous |= is_ambiguous;
+                    rows
+                })
             }
         };
         part.map(Some).map_err(|error| failure(&self.table, &error))

@@ -18,18 +18,26 @@ use holdfast_model::schema::Table;
 use holdfast_model::table_history::row_times;
 
 use super::archiving_rule::{ArchivingRule, RowHashes, RowVersion, identities, traces};
+use super::inserted_rows::KeyAtTime;
 use super::range_sums::{identity, row_bytes};
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// Of a key's text, in messages.
 const SHOWN_CHARS: usize = 80;
 
-/// Both sides and the result have the table's columns and the weight. The result is sorted by partition key.
+pub struct ComparedDifference {
+    /// Sorted by partition key.
+    pub rows: RecordBatch,
+    /// It lets an archived row stay that an inserted one may have replaced.
+    pub is_ambiguous: bool,
+}
+
+/// Both sides and the result have the table's columns and the weight.
 pub fn difference(
     table: &Table,
     (database, counted): (&[RecordBatch], &[RecordBatch]),
     archived: &ArchivingRule,
-) -> Result<RecordBatch, ArrowError> {
+) -> Result<ComparedDifference, ArrowError> {
     let all = concat_batches(&body_schema(table, true, false), database.iter().chain(counted))?;
     let in_database: usize = database.iter().map(RecordBatch::num_rows).sum();
     let (keys, values) = (row_bytes(&all, identity(table))?, row_bytes(&all, 0..table.columns.len())?);
@@ -47,9 +55,10 @@ pub fn difference(
         is_in_database: same.iter().any(|row| *row < in_database),
     };
     let (mut kept, mut changes, mut versions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut is_ambiguous = false;
     for of_key in order.chunk_by(|one, next| keys.row(*one) == keys.row(*next)) {
         versions.extend(of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(version));
-        archived.keep(table, &hashes, &mut versions);
+        is_ambiguous |= archived.keep(table, &hashes, &mut versions);
         for version in versions.drain(..).filter(|version| version.lacking != 0) {
             kept.push(version.row as u32);
             changes.push(version.lacking);
@@ -58,7 +67,7 @@ pub fn difference(
     let kept = UInt32Array::from(kept);
     let columns = all.columns()[..table.columns.len()].iter().map(|column| take(column, &kept, None));
     let columns = columns.chain([Ok(Arc::new(Int64Array::from(changes)) as ArrayRef)]).collect::<Result<_, _>>()?;
-    RecordBatch::try_new(all.schema(), columns)
+    Ok(ComparedDifference { rows: RecordBatch::try_new(all.schema(), columns)?, is_ambiguous })
 }
 
 /// The stretches of a difference in which these columns stay the same.
@@ -84,10 +93,26 @@ pub fn moved(table: &Table, rows: &RecordBatch, at_us: i64) -> Result<Vec<u64>, 
     Ok(traces(table, rows)?.into_iter().zip(are_moved).filter_map(|(trace, is_it)| is_it.then_some(trace)).collect())
 }
 
-/// The traces of the database's rows that were old when the log inserted them. They, too, may have had another partition key.
-pub fn inserted(table: &Table, rows: &RecordBatch, archived: &ArchivingRule) -> Result<Vec<u64>, ArrowError> {
-    let with_times = traces(table, rows)?.into_iter().zip(row_times(rows.column(table.time)));
-    Ok(with_times.filter_map(|(trace, time)| archived.is_old_insert(table, time).then_some(trace)).collect())
+/// Of the database's rows that were old when the log inserted them. They, too, may have had another partition key.
+#[derive(Default)]
+pub struct InsertTraces {
+    pub listed: Vec<u64>,
+    /// Of the rows that may be unlisted ones.
+    pub possible: Vec<u64>,
+}
+
+impl InsertTraces {
+    pub fn add(&mut self, table: &Table, rows: &RecordBatch, archived: &ArchivingRule) -> Result<(), ArrowError> {
+        let keys = identities(table, rows)?.into_iter().zip(row_times(rows.column(table.time)));
+        for ((identity, time), trace) in keys.zip(traces(table, rows)?) {
+            if time.is_some_and(|time| archived.inserts.compared.is_listed(KeyAtTime { identity, time })) {
+                self.listed.push(trace);
+            } else if archived.may_be_unlisted(table, time) {
+                self.possible.push(trace);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A difference without the keys that only holdfast has, and the rows of those.

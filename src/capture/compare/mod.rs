@@ -20,6 +20,9 @@ pub mod later_changes;
 pub mod old_inserts;
 pub mod range_sums;
 pub mod time_ranges;
+pub mod unsettled_inserts;
 
+#[cfg(test)]
+mod returned_rows_tests;
 #[cfg(test)]
 mod tests;

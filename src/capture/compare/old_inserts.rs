@@ -1,6 +1,6 @@
 //! Notices an inserted row that is old enough to have been archived. holdfast may count it already. Pure.
 //!
-//! Invariant: only a cut with such old rows is looked at row by row. Their updates and moves are no inserts.
+//! Invariant: while the time is known, only a cut with such old rows is looked at row by row. Updates and moves are no inserts.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::concat_batches;
@@ -13,9 +13,8 @@ use holdfast_model::table_history::{RowTime, row_times};
 use holdfast_model::window::DAY_US;
 
 use super::archiving_rule::{CLOCK_SLACK_US, identities, traces};
-use super::inserted_rows::ChangedInsert;
+use super::inserted_rows::{InsertedRow, KeyAtTime};
 use super::range_sums::row_bytes;
-use super::time_ranges::TimeRanges;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// A local day ends so long after that in UTC, at most.
@@ -26,57 +25,66 @@ const WESTMOST_US: i64 = DAY_US / 2;
 pub struct OldInserts {
     /// If it may bring back an archived row: the day in UTC before which all archived rows are.
     pub doubted_before: Option<Day>,
-    /// Of those that are surely old. Only they may replace a row of another time.
-    pub times: Vec<RowTime>,
-    /// Of this cut or an earlier one.
-    pub changed: Vec<ChangedInsert>,
+    /// Those that are surely old. Only they may replace a row of another time.
+    pub rows: Vec<InsertedRow>,
+    /// Of rows that may be such, too.
+    pub unsure_times: Vec<RowTime>,
+    /// The rows that it takes back, and that may be old.
+    pub changed: Vec<KeyAtTime>,
+}
+
+/// The day in UTC before which all rows are that were archived by then.
+pub fn archived_before(table: &Table, until_us: i64) -> Option<Day> {
+    Some((limit_us(table, until_us)? + WESTMOST_US).div_euclid(DAY_US) as Day + 1)
+}
+
+fn limit_us(table: &Table, until_us: i64) -> Option<i64> {
+    Some(until_us - i64::from(table.history.archived_after_days()?) * DAY_US)
 }
 
 impl OldInserts {
-    /// No row was deleted after `until_us`. `earlier`: the times of the old inserts that no verification has cleared yet.
-    pub fn of(table: &Table, cut: &[PartitionBuffer], until_us: i64, earlier: impl FnOnce() -> TimeRanges) -> Self {
-        let Some(days) = table.history.archived_after_days() else { return Self::default() };
-        let limit_us = until_us - i64::from(days) * DAY_US;
-        let limit_hour = limit_us.div_euclid(DAY_US / 24);
+    /// No row was deleted after `until_us`. `None`: the time is unknown, so any row may be old.
+    pub fn of(table: &Table, cut: &[PartitionBuffer], until_us: Option<i64>) -> Self {
+        let limit_hour = until_us.and_then(|it| limit_us(table, it)).map_or(i64::MAX, |it| it.div_euclid(DAY_US / 24));
         if !cut.iter().any(|part| part.hours.is_some_and(|(first, _)| i64::from(first) <= limit_hour)) {
             return Self::default();
         }
-        let before = (limit_us + WESTMOST_US).div_euclid(DAY_US) as Day + 1;
         let rows = concat_batches(&cut[0].rows.schema(), cut.iter().map(|part| &part.rows));
-        let found = rows.and_then(|rows| Self::among(table, &rows, until_us, before, earlier()));
-        // Rows that cannot be compared are a reason to doubt, too.
-        found.unwrap_or(Self { doubted_before: Some(before), ..Self::default() })
+        rows.and_then(|rows| Self::among(table, &rows, until_us)).unwrap_or_else(|_| {
+            // Of rows that cannot be compared, each may have been inserted and changed.
+            let times = cut.iter().flat_map(|part| row_times(part.rows.column(table.time))).flatten();
+            Self {
+                doubted_before: until_us.and_then(|it| archived_before(table, it)),
+                rows: Vec::new(),
+                unsure_times: times.clone().collect(),
+                changed: times.map(|time| KeyAtTime { identity: 0, time }).collect(),
+            }
+        })
     }
 
-    fn among(
-        table: &Table,
-        rows: &RecordBatch,
-        until_us: i64,
-        before: Day,
-        mut inserted: TimeRanges,
-    ) -> Result<Self, ArrowError> {
+    fn among(table: &Table, rows: &RecordBatch, until_us: Option<i64>) -> Result<Self, ArrowError> {
         let times = row_times(rows.column(table.time));
         let weights = weights(rows).unwrap_or_default();
-        let mut found = Self::default();
-        let keys = row_bytes(rows, lasting_key(table).into_iter())?;
-        let is_old = |row: usize| table.history.is_archived(times[row], until_us);
-        for AddedRow { row, replaced } in added_rows(table, rows).into_iter().filter(|added| is_old(added.row)) {
+        let lasting_keys = row_bytes(rows, lasting_key(table).into_iter())?;
+        let identities = identities(table, rows)?;
+        let traces = traces(table, rows)?;
+        let key = |row: usize| Some(KeyAtTime { identity: identities[row], time: times[row]? });
+        let may_be_old = |row: usize| until_us.is_none_or(|until_us| table.history.is_archived(times[row], until_us));
+        let changed = (0..rows.num_rows()).filter(|row| weights[*row] == -1 && may_be_old(*row));
+        let mut found = Self { changed: changed.filter_map(key).collect(), ..Self::default() };
+        for AddedRow { row, replaced } in added_rows(table, rows).into_iter().filter(|added| may_be_old(added.row)) {
             // `replace into` can bring an archived row back as an update of another one.
-            if !replaced.is_some_and(|old| is_old(old) && keys.row(old) == keys.row(row)) {
-                found.doubted_before = Some(before);
+            if !replaced.is_some_and(|old| may_be_old(old) && lasting_keys.row(old) == lasting_keys.row(row)) {
+                found.doubted_before = until_us.and_then(|it| archived_before(table, it));
             }
-            let is_surely_old = table.history.is_archived(times[row], until_us - CLOCK_SLACK_US);
-            found.times.extend(times[row].filter(|_| replaced.is_none() && is_surely_old));
-        }
-        inserted.add(&found.times);
-        let changed: Vec<_> =
-            (0..rows.num_rows()).filter(|row| weights[*row] == -1 && inserted.contains(times[*row])).collect();
-        if !changed.is_empty() {
-            let identities = identities(table, rows)?;
-            let traces = traces(table, rows)?;
-            let of_row =
-                |row: usize| Some(ChangedInsert { identity: identities[row], trace: traces[row], time: times[row]? });
-            found.changed = changed.into_iter().filter_map(of_row).collect();
+            let Some(key) = key(row).filter(|_| replaced.is_none()) else { continue };
+            match until_us {
+                None => found.unsure_times.push(key.time),
+                Some(until_us) if table.history.is_archived(times[row], until_us - CLOCK_SLACK_US) => {
+                    found.rows.push(InsertedRow { key, trace: traces[row], is_changed: false });
+                }
+                Some(_) => {}
+            }
         }
         Ok(found)
     }

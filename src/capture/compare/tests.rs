@@ -17,25 +17,23 @@ use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
 use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
-use super::inserted_rows::InsertedRows;
 use super::later_changes::LaterChanges;
-use super::old_inserts::OldInserts;
-use crate::checkpoint::suspicions::TableSuspicions;
+use super::unsettled_inserts::UnsettledInserts;
 use crate::rows::batch_cutter::BatchCutter;
 
 /// Shop, id, day and amount.
-type Order = (i64, i64, i32, i64);
-type Orders<'a> = &'a [Order];
+pub(super) type Order = (i64, i64, i32, i64);
+pub(super) type Orders<'a> = &'a [Order];
 const DAY_100_US: i64 = 100 * DAY_US;
 
-fn table(keys: &str) -> Arc<Table> {
+pub(super) fn table(keys: &str) -> Arc<Table> {
     let columns = "columns = { shop = 'int', id = 'int', day = 'date', amount = 'int' }";
     let text = format!("name = 'orders'\npartition_by = 'shop'\ntime = 'day'\n{keys}\n{columns}");
     let catalog = Catalog::new(&[toml::from_str(&text).expect("a table")], &[], Calendar::utc());
     catalog.expect("it is consistent").tables()[0].clone()
 }
 
-fn batch(table: &Table, rows: &[(Order, i64)]) -> RecordBatch {
+pub(super) fn batch(table: &Table, rows: &[(Order, i64)]) -> RecordBatch {
     let ints =
         |pick: fn(&(Order, i64)) -> i64| Arc::new(Int64Array::from_iter_values(rows.iter().map(pick))) as ArrayRef;
     let days = Arc::new(Date32Array::from_iter_values(rows.iter().map(|(order, _)| order.2)));
@@ -43,13 +41,13 @@ fn batch(table: &Table, rows: &[(Order, i64)]) -> RecordBatch {
     RecordBatch::try_new(body_schema(table, true, false), columns).expect("it has these columns")
 }
 
-fn listed(rows: &RecordBatch) -> Vec<(Order, i64)> {
+pub(super) fn listed(rows: &RecordBatch) -> Vec<(Order, i64)> {
     let int = |column: usize, row| rows.column(column).as_primitive::<Int64Type>().value(row);
     let day = |row| rows.column(2).as_primitive::<Date32Type>().value(row);
     (0..rows.num_rows()).map(|row| ((int(0, row), int(1, row), day(row), int(3, row)), int(4, row))).collect()
 }
 
-fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> {
+pub(super) fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> {
     let mut sums = BTreeMap::new();
     rows.into_iter().for_each(|(order, weight)| *sums.entry(order).or_default() += weight);
     sums.retain(|_, sum| *sum != 0);
@@ -59,8 +57,9 @@ fn summed(rows: impl IntoIterator<Item = (Order, i64)>) -> BTreeMap<Order, i64> 
 fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -> RecordBatch {
     let sides = [[batch(table, database)], [batch(table, counted)]];
     let with = |moved: Vec<u64>| {
-        let archived = ArchivingRule { at_us: DAY_100_US, inserted: InsertedRows::default(), moved: moved.into() };
-        difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared")
+        let archived =
+            ArchivingRule { moved: moved.into(), ..ArchivingRule::new(DAY_100_US, UnsettledInserts::default()) };
+        difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared").rows
     };
     let mut traces = moved(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
     traces.sort_unstable();
@@ -69,16 +68,7 @@ fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -
 
 /// Through the file, in groups of a few rows.
 fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
-    compared_in(&table("key = ['id']"), compared, unreadable, sides, InsertedRows::default())
-}
-
-fn compared_in(
-    table: &Arc<Table>,
-    compared: ComparedRows,
-    unreadable: i64,
-    sides: [&[(Order, i64)]; 2],
-    inserted: InsertedRows,
-) -> Vec<(Order, i64)> {
+    let table = &table("key = ['id']");
     let (folder, partition) = (tempfile::tempdir().expect("a folder"), PartitionId(0));
     let comparison = TableComparison::new(table.clone(), folder.path(), 7).expect("a file");
     comparison.add_partition(compared, unreadable);
@@ -87,7 +77,7 @@ fn compared_in(
             let batches = rows.chunks(9).map(|rows| (partition, batch(table, rows))).collect();
             comparison.add(side, batches).await.expect("they are written");
         }
-        let archived = comparison.archiving_rule(DAY_100_US, inserted).await.expect("it is read");
+        let archived = comparison.archiving_rule(DAY_100_US, UnsettledInserts::default()).await.expect("it is read");
         let (mut difference, mut all) =
             (comparison.difference(partition, &archived).await.expect("it is read"), vec![]);
         while let Some(rows) = difference.next_part().await.expect("it is read") {
@@ -164,50 +154,6 @@ fn an_old_row_is_taken_back_only_for_one_that_takes_its_place() {
         let corrected = [once(counted), listed(&between(&table, &once(database), &once(counted)))].concat();
         assert_eq!(summed(corrected), summed(once(&[database, archived].concat())), "{case}");
     }
-}
-
-/// What a verification takes back once the log has had these cuts. Day 70 is the first that is not old.
-fn taken_back(archived: Orders<'_>, cuts: &[&[(Order, i64)]]) -> Vec<(Order, i64)> {
-    let table = table("key = ['id']\narchived_after_days = 30");
-    let mut suspicions = TableSuspicions::default();
-    for cut in cuts {
-        let part = |(at, row): (usize, &(Order, i64))| {
-            at_position(&table, (PartitionId(0), &batch(&table, &[*row])), Position(at as u128)).expect("rows")
-        };
-        let parts: Vec<_> = cut.iter().enumerate().map(part).collect();
-        let found = OldInserts::of(&table, &parts, DAY_100_US, || suspicions.old_inserts().times);
-        suspicions.add_old_inserts(&found);
-    }
-    let database = Vec::from_iter(summed(cuts.concat()));
-    let counted = [archived.iter().map(|order| (*order, 1)).collect(), cuts.concat()].concat();
-    let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None };
-    compared_in(&table, all, 0, [&database, &counted], suspicions.old_inserts())
-}
-
-#[test]
-fn i3_an_old_row_that_the_log_has_inserted_takes_the_place_of_one_archived_row_however_it_changes() {
-    let archived = [(1, 1, 10, 5), (1, 1, 20, 5)];
-    for back in [(1, 1, 20, 5), (1, 1, 21, 5), (2, 1, 20, 5)] {
-        let inserted = [(back, 1)];
-        assert_eq!(taken_back(&archived, &[&inserted]), [(archived[1], -1)], "{back:?}");
-        for changed in [(1, 1, 99, 5), (1, 2, 20, 5), (3, 1, 20, 6)] {
-            let update = [(back, -1), (changed, 1)];
-            let at_once = [&inserted[..], &update].concat();
-            for cuts in [&[&inserted[..], &update][..], &[&at_once]] {
-                assert_eq!(taken_back(&archived, cuts), [(archived[1], -1)], "{back:?}, then {changed:?}");
-            }
-        }
-    }
-}
-
-#[test]
-fn i2_a_row_that_was_not_surely_old_when_it_came_replaces_no_archived_one() {
-    let archived = [(1, 1, 10, 5)];
-    let young = (1, 1, 99, 8);
-    assert_eq!(taken_back(&archived, &[&[(young, 1)], &[(young, -1), ((1, 1, 30, 8), 1)]]), []);
-    assert_eq!(taken_back(&archived, &[&[((1, 1, 69, 8), 1)]]), []);
-    let other = (1, 5, 99, 8);
-    assert_eq!(taken_back(&archived, &[&[(other, 1), (other, -1), ((1, 1, 30, 8), 1)]]), [], "it gets that id, too");
 }
 
 #[test]

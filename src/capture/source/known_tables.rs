@@ -29,6 +29,8 @@ pub struct KnownTable {
     pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.
     pub wants_reading: Option<String>,
+    /// An operator has asked for that, and so accepts the archived rows that are ambiguous.
+    pub is_reading_ordered: bool,
     /// What a table from a topic lacks while it is followed, and whether an operator does without that.
     pub gap: Option<String>,
     pub wants_pass: bool,
@@ -107,9 +109,11 @@ impl KnownTables {
         let mut tables = lock(&self.0);
         readings.keys().for_each(|name| _ = tables.entry(name.clone()).or_default());
         for (name, table) in tables.iter_mut() {
-            let agreed_ms = table.reading.as_ref().and_then(|reading| reading.agreed_ms);
-            table.reading =
-                readings.get(name).map(|it| TableReading { agreed_ms: it.agreed_ms.max(agreed_ms), ..it.clone() });
+            let known = std::mem::replace(&mut table.reading, readings.get(name).cloned());
+            if let Some((reading, known)) = table.reading.as_mut().zip(known) {
+                reading.agreed_ms = reading.agreed_ms.max(known.agreed_ms);
+                reading.suspicions.keep_inserts_of(&known.suspicions);
+            }
         }
     }
 }

@@ -132,6 +132,9 @@ impl LogFollower {
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
         let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
         let openings = parts.tables.iter().flat_map(openings).collect();
+        for (table, saved) in &at.readings {
+            parts.known.suspicions(table, |it| it.inserts.rewind_to(&saved.suspicions.inserts));
+        }
         Ok(Self {
             cutter: batch_cutter(parts, of, parts.tables.iter().zip(from.iter().copied())),
             acks: AckTracker::new(&from, parts.partitions),
@@ -262,20 +265,13 @@ impl LogFollower {
         if !table.history.archives() || !parts.can_verify() {
             return;
         }
-        let earlier = || parts.known.suspicions(&table.name, |it| it.old_inserts().times);
-        let Some(until_us) = deleted_until_us(&parts.clock) else {
-            // Any of the rows may be old. Their verification waits for the clock.
-            if !rows.is_empty() {
-                self.suspect(parts, captured, SuspicionCause::OldInsert, None, place);
-            }
-            return;
-        };
-        let found = OldInserts::of(table, rows, until_us, earlier);
-        // In this order, a verification that takes the rows also waits for their place.
-        if found.doubted_before.is_some() {
+        let until_us = deleted_until_us(&parts.clock);
+        let found = OldInserts::of(table, rows, until_us);
+        // In this order, a verification that takes the rows also waits for their place. It waits for a disputed clock, too.
+        if found.doubted_before.is_some() || until_us.is_none() && !rows.is_empty() {
             self.suspect(parts, captured, SuspicionCause::OldInsert, found.doubted_before, place);
         }
-        parts.known.suspicions(&table.name, |it| it.add_old_inserts(&found));
+        parts.known.suspicions(&table.name, |it| it.inserts.add(&found));
     }
 
     /// Also suspects the tables that inherit from it. `before`: only rows of earlier days are affected.

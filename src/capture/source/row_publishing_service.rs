@@ -2,12 +2,9 @@
 //!
 //! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
 
-use std::sync::Arc;
-
 use arrow::array::RecordBatch;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
-use holdfast_model::schema::Table;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::metrics::SourceLabel;
 use tracing::warn;
@@ -21,6 +18,7 @@ use super::retraction_service::{StreamIncarnation, partitions};
 use super::snapshot_rows_service::{SnapshotConsumer, SnapshotPart};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
+use super::suspicion_service::SuspectedTable;
 use super::verification_service::arrow_failure;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::Checkpoint;
@@ -39,6 +37,8 @@ pub struct RowPublishing {
     cutter: BatchCutter,
     publisher: BatchPublisher,
     tables: Vec<ReadTable>,
+    /// Says under which ids they are published.
+    begun: Checkpoint,
     /// The last position that was given out.
     last: Position,
     /// Before the snapshot began, Unix milliseconds.
@@ -47,7 +47,7 @@ pub struct RowPublishing {
 
 struct ReadTable {
     way: ReadingWay,
-    table: Arc<Table>,
+    captured: CapturedTable,
     /// If it is read by difference.
     comparison: Option<TableComparison>,
 }
@@ -67,14 +67,14 @@ impl RowPublishing {
                 let counted = parts.counted.as_ref().filter(|_| *is_comparable);
                 let (way, generation) = by_difference_service::choose(&parts, counted, (captured, &before)).await?;
                 begun.generations.insert(captured.table.name.to_string(), generation);
-                tables.push(ReadTable { way, table: captured.table.clone(), comparison: None });
+                tables.push(ReadTable { way, captured: captured.clone(), comparison: None });
             }
             // Save before publishing: the next attempt must use other ids.
             save_checkpoint(worker, begun.clone()).await?;
             let note_ids = |tables: &[ReadTable], are_unused: bool| {
-                for ReadTable { way, table, .. } in tables {
+                for ReadTable { way, captured, .. } in tables {
                     let are_unused = are_unused && *way != ReadingWay::Anew;
-                    parts.known.change(&table.name, |table| table.has_unused_ids = are_unused);
+                    parts.known.change(&captured.table.name, |table| table.has_unused_ids = are_unused);
                 }
             };
             note_ids(&tables, true);
@@ -100,7 +100,7 @@ impl RowPublishing {
                 }
             }
             note_ids(&tables, false);
-            return Ok(Self { cutter, publisher, tables, last: OPENING_SPAN.to, opened_ms });
+            return Ok(Self { cutter, publisher, tables, begun, last: OPENING_SPAN.to, opened_ms });
         }
     }
 
@@ -134,6 +134,10 @@ impl RowPublishing {
         self.publisher.publish_all(batches).await;
     }
 
+    fn suspected<'a>(&'a self, parts: &'a CaptureParts, index: usize) -> SuspectedTable<'a> {
+        SuspectedTable { parts, captured: &self.tables[index].captured, followed: &self.begun }
+    }
+
     /// Removals come last, as far as a batch for each partition holds them: a row that has moved to another partition is never missing.
     async fn publish_difference(
         &mut self,
@@ -141,9 +145,10 @@ impl RowPublishing {
         index: usize,
         comparison: &TableComparison,
     ) -> Result<(), WorkError> {
-        let table = self.tables[index].table.clone();
-        let inserted = parts.known.suspicions(&table.name, |it| it.old_inserts());
-        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserted).await?;
+        let table = self.tables[index].captured.table.clone();
+        parts.known.suspicions(&table.name, |it| it.inserts.begin_comparison());
+        let inserts = parts.known.suspicions(&table.name, |it| it.inserts.clone());
+        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserts).await?;
         let (mut held, mut published) = (Vec::new(), Vec::new());
         for partition in partitions(parts) {
             let mut difference = comparison.difference(partition, &archived).await?;
@@ -154,6 +159,9 @@ impl RowPublishing {
                 let is_held = parts.settings.fit_one_batch(&removals);
                 removals.truncate(removals.len() - usize::from(!is_held));
                 self.publish_rows(parts, index, (partition, if is_held { &others } else { &all })).await?;
+            }
+            if difference.is_ambiguous() {
+                self.suspected(parts, index).note_ambiguity(archived.at_us);
             }
             published.extend((self.last > before).then_some((partition, self.last)));
             held.extend(removals.into_iter().filter(|rows| rows.num_rows() > 0).map(|rows| (partition, rows)));
@@ -181,7 +189,7 @@ impl RowPublishing {
         index: usize,
         (partition, rows): (PartitionId, &RecordBatch),
     ) -> Result<(), WorkError> {
-        let table = self.tables[index].table.clone();
+        let table = self.tables[index].captured.table.clone();
         for rows in difference::parts(&table, rows, parts.settings.rows_of_a_batch(rows)).map_err(arrow_failure)? {
             self.last = self.last.plus(1);
             let rows = difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
@@ -195,6 +203,9 @@ impl RowPublishing {
         for index in 0..self.tables.len() {
             let Some(comparison) = self.tables[index].comparison.take() else { continue };
             self.publish_difference(parts, index, &comparison).await?;
+            // The reading has sealed an earlier gap of this kind.
+            let ambiguity = self.suspected(parts, index).ambiguity();
+            self.publisher.publish_all(ambiguity).await;
         }
         let none = vec![Vec::new(); self.tables.len()];
         self.publisher.publish_all(self.cutter.cut(parts.clock.now_ms(), position, at_ms, none, true)).await;

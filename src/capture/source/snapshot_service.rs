@@ -68,7 +68,8 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
                 None => {
                     let key_match = table.found_key_match;
                     let rules = Some(rules(captured, key_match));
-                    TableReading { rules, was_read: true, agreed_ms, cascade, watched, key_match, ..unread }
+                    let suspicions = table.reading.as_ref().map(|it| it.suspicions.after_reading()).unwrap_or_default();
+                    TableReading { rules, was_read: true, agreed_ms, cascade, watched, key_match, suspicions, ..unread }
                 }
                 // Without one, the zones would say that it is known.
                 Some(_) => TableReading { undefined: table.logged(), ..table.reading.take().unwrap_or(unread) },
@@ -166,7 +167,15 @@ fn unread(parts: &CaptureParts, tables: &[CapturedTable]) -> Resume {
     let mut all = Vec::new();
     for captured in tables {
         parts.known.change(&captured.table.name, |table| {
-            table.reading.iter_mut().for_each(|reading| reading.rules = None);
+            let is_ordered = std::mem::take(&mut table.is_reading_ordered);
+            if let Some(reading) = &mut table.reading {
+                if reading.rules.take().is_none() {
+                    reading.suspicions.inserts.note_broken_reading();
+                }
+                if is_ordered || !captured.table.history.archives() {
+                    reading.suspicions.accept_ambiguity();
+                }
+            }
             all.extend(table.defined.iter().map(|it| DefinedTable { since: Position::LAST, ..it.clone() }));
         });
     }

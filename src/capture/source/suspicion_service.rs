@@ -19,6 +19,7 @@ use super::retraction_service::partitions;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, source_id, suspicion_id};
+use crate::compare::old_inserts::archived_before;
 use crate::position::LogPlace;
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
@@ -65,11 +66,23 @@ impl SuspectedTable<'_> {
             return Vec::new();
         };
         warn!(source = parts.source.name, table = name, code = %cause.code(), "the table is in doubt");
-        if cause != SuspicionCause::PassingPartition {
+        if !matches!(cause, SuspicionCause::PassingPartition | SuspicionCause::AmbiguousInsert) {
             // Earlier releases know only this mark.
             parts.known.change(name, |table| table.doubt(now_ms));
         }
         self.opening(cause, gap)
+    }
+
+    /// A comparison has let an archived row stay that may count twice. `at_us`: as its rule has it.
+    pub fn note_ambiguity(self, at_us: i64) {
+        self.raise(SuspicionCause::AmbiguousInsert, archived_before(&self.captured.table, at_us), None);
+    }
+
+    /// The batches that state this, if it was ever found. To be published before the comparison's own gap closes.
+    pub fn ambiguity(self) -> Vec<OutgoingBatch> {
+        let cause = SuspicionCause::AmbiguousInsert;
+        let open = self.parts.known.suspicions(&self.captured.table.name, |it| it.open().find(|open| open.0 == cause));
+        open.map_or_else(Vec::new, |(_, open)| self.opening(cause, open.gap))
     }
 
     /// Takes over the gaps that this partition has.

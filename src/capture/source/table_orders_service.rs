@@ -26,7 +26,10 @@ pub fn call(parts: &CaptureParts, report: &CaptureReport, call: &SourceCall) -> 
         for captured in ordered(parts, table.as_deref(), verifies).map_err(SourceCallError::Refused)? {
             parts.known.change(&captured.table.name, |table| match verifies {
                 true => table.wants_verification = true,
-                false => table.wants_reading = Some("an operator has ordered it".into()),
+                false => {
+                    table.wants_reading = Some("an operator has ordered it".into());
+                    table.is_reading_ordered = true;
+                }
             });
         }
     }

@@ -35,6 +35,7 @@ use super::verified_snapshot_service::VerifiedSnapshot;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, correction_id, source_id};
+use crate::compare::archiving_rule::ArchivingRule;
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
@@ -196,7 +197,7 @@ impl TableWatcher {
         let causes_end = open.iter().filter_map(|(_, open)| open.place).max();
         let reason = self.compare(captured, causes_end, found).await?;
         if reason.is_none() {
-            self.parts.known.suspicions(&captured.table.name, TableSuspicions::forget_compared_inserts);
+            self.parts.known.suspicions(&captured.table.name, |it| it.inserts.settle());
             for (cause, open) in open {
                 self.suspected(captured).close(cause, open.gap).await?;
             }
@@ -312,6 +313,26 @@ impl TableWatcher {
         publisher.drain().await;
     }
 
+    /// `corrected`: by partition, the position of its last correction.
+    async fn archiving_rule(
+        &self,
+        comparison: &TableComparison,
+        table: &Table,
+        corrected: &[Position],
+    ) -> Result<ArchivingRule, WorkError> {
+        for (partition, last) in partitions(&self.parts).zip(corrected) {
+            self.note_correction(table, partition, *last);
+        }
+        let inserts = self.parts.known.suspicions(&table.name, |it| it.inserts.clone());
+        comparison.archiving_rule(archiving_time_us(&self.parts.clock, table)?, inserts).await
+    }
+
+    fn note_correction(&self, table: &Table, partition: PartitionId, position: Position) {
+        if table.history.archives() {
+            self.parts.known.suspicions(&table.name, |it| it.inserts.note_correction(partition, position));
+        }
+    }
+
     /// Publishes what differs, and waits until it is counted. `corrected`: by partition, the position of its last correction.
     async fn correct(
         &self,
@@ -322,8 +343,7 @@ impl TableWatcher {
     ) -> Result<Option<String>, WorkError> {
         let (parts, table, id) = (&self.parts, &captured.table, self.correction_id(captured));
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
-        let inserted = parts.known.suspicions(&table.name, |it| it.compared_inserts());
-        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, table)?, inserted).await?;
+        let archived = self.archiving_rule(comparison, table, corrected).await?;
         let way_to_remove = self.way_to_remove(counted, table).await?;
         // A cascade takes back what is counted at its time, so a difference from before it may be none any more. A join's
         // index has the same difference, and only a reading replaces it.
@@ -346,6 +366,9 @@ impl TableWatcher {
                     return Ok(Some("verification has found differences that only a reading can correct".into()));
                 }
             }
+            if difference.is_ambiguous() {
+                self.suspected(captured).note_ambiguity(archived.at_us);
+            }
             let Some(schema) = all.first().map(RecordBatch::schema).filter(|_| removed <= MOST_REMOVED) else {
                 continue;
             };
@@ -354,11 +377,11 @@ impl TableWatcher {
             let mut cutter = BatchCutter::new(vec![(id.clone(), Arc::clone(table), *last)], parts.partitions, i64::MAX);
             // The cutter's heartbeats would take the positions of other partitions' corrections.
             let batches = cutter.cut(0, last.plus(1), 0, vec![vec![rows]], false);
-            for batch in batches.into_iter().filter(|batch| batch.partition == partition) {
-                publisher.publish(batch).await;
-            }
+            self.note_correction(table, partition, last.plus(1));
+            publisher.publish_all(batches.into_iter().filter(|batch| batch.partition == partition).collect()).await;
             published.push((partition, last.plus(1)));
         }
+        publisher.publish_all(self.suspected(captured).ambiguity()).await;
         publisher.drain().await;
         if removed > MOST_REMOVED {
             self.open_gap(captured, corrected).await;

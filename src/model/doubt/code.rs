@@ -96,6 +96,10 @@ codes! {
     OldRowInserted "old-row-inserted":
         "a row was inserted that may count as archived already, and the table is not verified yet",
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
+    OldRowAmbiguous "old-row-ambiguous":
+        "an old row may have been inserted in place of an archived one with another time or merchant, and both count",
+        "Give such rows their archived time and merchant, run `holdfast verify`, and change them back. \
+         Then, or if there are none, run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":
         "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",
         "Wait: it is verified at once. If the label has an emoji, make the column a `varchar`.";
@@ -144,7 +148,7 @@ codes! {
     AmbiguousChanges "ambiguous-changes":
         "the changes of some rows came out of order, and do not fit together; send those that are missing, or the \
          rows as they are now",
-        "Send the missing changes, or upsert the rows.";
+        "Send the missing changes, or upsert the rows. If it lasts, upsert them again.";
     UnmatchedRetraction "unmatched-retraction":
         "a change has taken back a row that was not sent; send that row, exactly as the change has it",
         "Send the row that was taken back. If the change was a mistake, that undoes it.";

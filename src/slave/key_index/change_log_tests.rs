@@ -169,4 +169,5 @@ fn what_may_mean_two_things_is_in_doubt_until_the_row_is_sent_as_it_is() {
         assert_eq!((shown(changes), shown(&format!("{changes} -N"))), (row.to_owned(), "N".to_owned()), "{changes}");
     }
     assert_eq!([shown("-A CD BC"), shown("-A CD BC AB")], ["D?", "D"], "or the missing change");
+    assert_eq!([shown("-A AB BC AB -A"), shown("-A AB BC AB -A -A")], ["B?", "A"], "the first may be a missing one");
 }

@@ -10,9 +10,9 @@ use holdfast_model::metric::WINDOW_START;
 use holdfast_model::window::WindowKind;
 use holdfast_model::zone::Tz;
 
-use super::conversion::{join_rate, view_name};
+use super::conversion::{has_merchants_days, join_own_rate, join_rate, view_name};
 use super::levels::{self, Level, Moment, UNTIL};
-use super::part::{Part, PartFunction};
+use super::part::{Part, PartFunction, PartMoney};
 use super::source::{MeasureSource, SourceClocks};
 use crate::quality::add_new;
 use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, call, column, null, text};
@@ -113,16 +113,25 @@ impl<'a> Branch<'a> {
     }
 
     /// With the exchange rates that its parts need.
-    pub fn table(&self, grain: WindowKind) -> SqlTable {
+    pub fn table(&self, grain: WindowKind, times: &QueryTimes) -> SqlTable {
+        let source = self.source();
         let name = &self.stored(grain).1;
         let reads_rates = self.parts.iter().any(|part| part.reads_rates());
-        let mut table = SqlTable::named(&if reads_rates { view_name(self.source(), name) } else { name.clone() });
+        let mut table = SqlTable::named(&if reads_rates { view_name(source, name) } else { name.clone() });
+        let rates_day = || match source.time.as_deref() {
+            Some(time) if has_merchants_days(source) => times.local(source, time).day(),
+            time => time.map_or_else(|| call("now", []), column).day(),
+        };
+        if let Some(currency) = source.currency_column().filter(|_| reads_rates && has_merchants_days(source)) {
+            let is_by_day = self.parts.iter().any(|it| it.money == Some(PartMoney::Converted { is_by_day: true }));
+            table = join_own_rate(table, currency, is_by_day.then(rates_day));
+        }
         let mut joined = Vec::new();
         for exchange in self.parts.iter().filter_map(|part| part.exchange.as_ref()) {
             add_new(&mut joined, exchange.from.iter().chain(&exchange.to).map(|code| (code, exchange.is_by_day)));
         }
         for (code, is_by_day) in joined {
-            table = join_rate(table, code, is_by_day.then(|| self.source().time.as_deref()));
+            table = join_rate(table, code, is_by_day.then(rates_day));
         }
         table
     }
@@ -139,7 +148,11 @@ impl<'a> Branch<'a> {
             (None, _) => times.days.clone().filter(|_| first_by.is_some() || times.zone_for(source).is_some()),
         };
         let days = days.map(|days| if first_by.is_some() { Day::MIN..days.end } else { days });
-        days.into_iter().flat_map(|days| times.within(source, days)).chain(source.filter.clone()).collect()
+        // A row without a time is in no metric.
+        let metrics_time = source.time.as_deref().filter(|_| source.rows_of.is_some() && days.is_none());
+        let has_time = metrics_time.filter(|_| level.is_some()).map(|time| column(time).present());
+        let within = days.into_iter().flat_map(|days| times.within(source, days));
+        within.chain(has_time).chain(source.filter.clone()).collect()
     }
 
     fn timestamp(&self, time: &str, times: &QueryTimes) -> SqlExpr {
@@ -150,17 +163,17 @@ impl<'a> Branch<'a> {
     /// Its rows, with these items.
     fn select(&self, items: Vec<sqlparser::ast::SelectItem>, shape: &BranchShape<'_>) -> SqlSelect {
         let source = self.source();
-        let select = SqlSelect::new(items, self.table(shape.grain)).filter(self.conditions(shape.times));
+        let select = SqlSelect::new(items, self.table(shape.grain, shape.times)).filter(self.conditions(shape.times));
         let time = source.time.as_deref().filter(|_| self.parts[0].level != Some(Level::Current));
         let Some(time) = time.map(column) else { return select };
-        let who = self.parts[0].first_by.clone();
-        let is_first = who.clone().map(|who| {
-            let keys = source.owner.iter().map(|owner| column(owner)).chain([who]).collect();
-            time.clone().equals(call("min", [time.clone()]).over(keys, Vec::new()))
+        let is_first = self.parts[0].first_by.clone().map(|who| {
+            let keys = source.owner.iter().map(|owner| column(owner)).chain([who.clone()]).collect();
+            // Not in `where`: a row of nobody is not new, but its day may be the latest.
+            who.present().and(time.clone().equals(call("min", [time.clone()]).over(keys, Vec::new())))
         });
         // A row without a time is in no window. Other queries have a condition on time anyway.
         let has_time = (shape.truncates && !source.is_metric).then(|| time.present());
-        select.filter(has_time.into_iter().chain(who.map(SqlExpr::present))).qualify(is_first)
+        select.filter(has_time).qualify(is_first)
     }
 
     /// `window_start`, then a column for each of `names`, which is null unless it is among `own`.

@@ -8,12 +8,14 @@ use holdfast_model::schema::is_hidden_field;
 use holdfast_model::view::View;
 
 use super::Measures;
-use super::source::MeasureSource;
+use super::source::{MeasureSource, SourceClocks};
 use crate::relational::view_schema;
-use crate::sql::builder::{SqlSelect, SqlTable, SqlType, boolean, call, column, text};
+use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, boolean, column, text};
 
 /// The column that a converting view adds.
 pub const RATE: &str = "exchange rate";
+/// In its place, where the query joins the rates: 1 for a row in the currency that they convert to, else null.
+const FIXED_RATE: &str = "fixed rate";
 /// One row for each currency, and day. Built queries may join it for any caller.
 pub const RATES_VIEW: &str = "exchange rates";
 /// A day without a rate, as on a weekend, takes the last one of so many days before it.
@@ -74,12 +76,16 @@ impl ExchangeRates {
         let own = format!("'{}'", self.currency.replace('\'', "''"));
         let time = source.time.as_deref().map_or_else(|| "now()".to_owned(), |time| format!("s.{}", quoted(time)));
         let day = if self.is_by_day { format!(" and r.rate_day = date({time})") } else { String::new() };
-        let sql = format!(
-            "select s.*, case when cast(s.{column} as text) = {own} then 1 else r.rate end as \"{RATE}\" \
-             from {} s left join ({}) r on r.currency = s.{column}{day}",
-            quoted(table),
-            self.sql
-        );
+        let start = format!("select s.*, case when cast(s.{column} as text) = {own} then 1");
+        let rows = quoted(table);
+        let sql = if has_merchants_days(source) {
+            format!("{start} end as \"{FIXED_RATE}\" from {rows} s")
+        } else {
+            let rates = &self.sql;
+            format!(
+                "{start} else r.rate end as \"{RATE}\" from {rows} s left join ({rates}) r on r.currency = s.{column}{day}"
+            )
+        };
         let (name, converts) = (view_name(source, table), Some(table.to_owned()));
         View { name, sql, owner: source.owner.clone(), metric: source.is_metric, converts }
     }
@@ -90,18 +96,40 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+/// The rows of a metric with `zone_by` take the rates of their merchant's days, as its results do. Only a query knows that zone.
+pub fn has_merchants_days(source: &MeasureSource) -> bool {
+    source.clocks == SourceClocks::InstantsOfOwn
+}
+
+/// That of a row's own currency.
+pub fn own_rate(source: &MeasureSource) -> SqlExpr {
+    if has_merchants_days(source) { column(FIXED_RATE).or_else(column(RATE)) } else { column(RATE) }
+}
+
+/// Completes `own_rate` for a source that `has_merchants_days`. `day`: the rows' day, if rates are by day.
+pub fn join_own_rate(rows: SqlTable, currency: &str, day: Option<SqlExpr>) -> SqlTable {
+    const CODE: &str = "currency of rate";
+    const DAY: &str = "day of rate";
+    let items = [column("rate").named(RATE), column("currency").named(CODE)];
+    let items = items.into_iter().chain(day.as_ref().map(|_| column("rate_day").named(DAY)));
+    let is_its_day = day.map(|day| column(DAY).equals(day));
+    let is_it = is_its_day.into_iter().fold(column(CODE).equals(column(currency)), SqlExpr::and);
+    rows.left_join(SqlSelect::new(items, SqlTable::named(RATES_VIEW)), is_it)
+}
+
 /// That which `join_rate` adds.
 pub fn rate_column(code: &str) -> String {
     format!("rate of {code}")
 }
 
-/// Gives each row the rate of one currency. `day_by`: if rates are by day, the rows' time, or none for today.
-pub fn join_rate(rows: SqlTable, code: &str, day_by: Option<Option<&str>>) -> SqlTable {
+/// Gives each row the rate of one currency. `rows_day`: if rates are by day.
+pub fn join_rate(rows: SqlTable, code: &str, rows_day: Option<SqlExpr>) -> SqlTable {
     let day = format!("day of {code}");
-    let items =
-        [column("rate").named(&rate_column(code))].into_iter().chain(day_by.map(|_| column("rate_day").named(&day)));
+    let items = [column("rate").named(&rate_column(code))]
+        .into_iter()
+        .chain(rows_day.as_ref().map(|_| column("rate_day").named(&day)));
     let is_it = column("currency").cast(SqlType::Text).equals(text(code));
-    let is_its_day = day_by.map(|time| column(&day).equals(time.map_or_else(|| call("now", []), column).day()));
+    let is_its_day = rows_day.map(|own| column(&day).equals(own));
     let rates = SqlSelect::new(items, SqlTable::named(RATES_VIEW)).filter([is_it]);
     rows.left_join(rates, is_its_day.unwrap_or_else(|| boolean(true)))
 }
@@ -117,6 +145,9 @@ fn schema_without_owner(name: &str, catalog: &Catalog) -> Result<SchemaRef, Stri
 
 /// Of the view that converts one of the source's tables.
 pub fn view_name(source: &MeasureSource, table: &str) -> String {
+    if has_merchants_days(source) {
+        return format!("{table} with fixed rates");
+    }
     format!("{table} with rates by {}", source.time.as_deref().unwrap_or("today"))
 }
 

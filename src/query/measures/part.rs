@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::ambiguity::Ambiguity;
-use super::conversion::{RATE, rate_column};
+use super::conversion::{own_rate, rate_column};
 use super::levels::Level;
 use super::source::MeasureSource;
 use crate::sql::builder::{SqlExpr, SqlType, call, column, number, text};
@@ -119,8 +119,17 @@ impl Part {
 
     /// What one row adds.
     pub fn row_value(&self) -> SqlExpr {
+        let value = self.converted();
+        if !self.is_converted() || self.function == PartFunction::Sum {
+            return value;
+        }
+        // Zero needs no rate, and may be the least amount, or the middle one.
+        value.or_else(number(0).only_if(self.argument.clone().equals(number(0))))
+    }
+
+    fn converted(&self) -> SqlExpr {
         let own = self.argument.clone();
-        let mut value = if self.reads_rates() { own.clone().times(column(RATE)) } else { own.clone() };
+        let mut value = if self.reads_rates() { own.clone().times(own_rate(&self.source)) } else { own.clone() };
         let Some(Exchange { from, to, .. }) = &self.exchange else { return value };
         if let Some(from) = from {
             value = value.times(column(&rate_column(from)));
@@ -135,7 +144,7 @@ impl Part {
 
     /// 1 for a row whose amount has no exchange rate, and otherwise null.
     pub fn row_lack(&self) -> SqlExpr {
-        let needed = if self.exchange.is_some() { self.row_value() } else { column(RATE) };
+        let needed = if self.exchange.is_some() { self.converted() } else { own_rate(&self.source) };
         number(1).only_if(needed.missing().and(self.argument.clone().differs_from(number(0))))
     }
 }

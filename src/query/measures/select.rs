@@ -87,7 +87,7 @@ impl<'a> MeasureSelect<'a> {
     /// For `from`. It has at least these columns of the sources.
     pub fn relation(&self, shared: &[&str]) -> SqlTable {
         if self.is_direct {
-            return self.branches[0].table(self.grain);
+            return self.branches[0].table(self.grain, &self.times);
         }
         let mut kept = Vec::new();
         add_new(&mut kept, shared.iter().copied());
@@ -186,15 +186,29 @@ impl<'a> MeasureSelect<'a> {
         condition.into_iter().chain(all_of(are_known)).fold(self.value(&measure.formula, None), SqlExpr::only_if)
     }
 
+    /// That of a group, as a text. `None`: nothing says which.
+    pub fn currency(&self, measure: &Measure) -> Option<SqlExpr> {
+        let of_row = match measure.apart_by() {
+            Some(_) if self.has_currencies_apart() => self.currency_of_branches(measure),
+            Some(name) => column(name),
+            None => return measure.sole_currency().map(|code| text(&code)),
+        };
+        Some(call("min", [of_row]).cast(SqlType::Text))
+    }
+
+    fn currency_of_branches(&self, measure: &Measure) -> SqlExpr {
+        let parts = measure.formula.parts();
+        let is_own = |place: &usize| parts.iter().any(|part| self.branches[*place].has(part));
+        let columns = (0..self.branches.len()).filter(is_own).map(|place| column(&currency_column(place)));
+        call("coalesce", columns.chain([null()]))
+    }
+
     /// A condition on a group. `None`: it always holds.
     fn is_known(&self, measure: &Measure) -> Option<SqlExpr> {
         let is_sole = |of: SqlExpr| call("min", [of.clone()]).equals(call("max", [of]));
         match measure.apart_by().map(column) {
             Some(_) if self.has_currencies_apart() => {
-                let parts = measure.formula.parts();
-                let is_own = |place: &usize| parts.iter().any(|part| self.branches[*place].has(part));
-                let columns = (0..self.branches.len()).filter(is_own).map(|place| column(&currency_column(place)));
-                Some(is_sole(call("coalesce", columns.chain([null()]))).or_else(boolean(true)))
+                Some(is_sole(self.currency_of_branches(measure)).or_else(boolean(true)))
             }
             Some(of) => {
                 let count = || call("count", [of.clone()]);

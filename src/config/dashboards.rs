@@ -3,7 +3,8 @@
 //! Invariant: a mistake is shown at its key in the file.
 
 use holdfast_model::catalog::Catalog;
-use holdfast_query::measures::Measures;
+use holdfast_query::measures::source::MeasureSource;
+use holdfast_query::measures::{DefinitionMistake, Measures};
 use holdfast_reports::definition;
 
 use super::Mistake;
@@ -17,10 +18,27 @@ pub fn add(catalog: &mut Catalog) -> Result<(), Mistake> {
         .map_err(|mistake| Mistake::new(path_of(mistake.path), mistake.reason + &hint.unwrap_or_default()))
 }
 
-/// The measures that are accepted, and never exact.
+/// The measures and the tiles of rows that are accepted, and never exact.
 pub fn ambiguities(catalog: &Catalog) -> Vec<Mistake> {
-    let all = Measures::new(catalog).unwrap_or_default().ambiguities();
-    all.into_iter().map(|it| Mistake::new(path_of(it.path), it.reason)).collect()
+    let all = Measures::new(catalog).unwrap_or_default().ambiguities(catalog);
+    all.into_iter().chain(misread_rows(catalog)).map(|it| Mistake::new(path_of(it.path), it.reason)).collect()
+}
+
+fn misread_rows(catalog: &Catalog) -> Vec<DefinitionMistake> {
+    let mut found = Vec::new();
+    for (place, dashboard) in catalog.presentation().dashboards.iter().enumerate() {
+        for (index, tile) in dashboard.tiles.iter().enumerate() {
+            let Some(view) = tile.rows.as_deref().filter(|name| catalog.view(name).is_some()) else { continue };
+            let columns = tile.columns.as_deref().unwrap_or_default();
+            // A view with several times has the one that is among the columns.
+            let mut times = [None].into_iter().chain(columns.iter().map(|name| Some(name.as_str())));
+            let source = times.find_map(|time| MeasureSource::named(view, time, catalog).ok());
+            let Some(reason) = source.and_then(|source| source.misread_rows(columns)) else { continue };
+            let reason = format!("dashboard '{}': the rows of '{view}' are never exact: {reason}", dashboard.name);
+            found.push(DefinitionMistake::at(&["dashboard", &place.to_string(), "tiles", &index.to_string()], reason));
+        }
+    }
+    found
 }
 
 fn path_of(keys: Vec<String>) -> Path {

@@ -204,6 +204,9 @@ impl DashboardRun<'_> {
         let of_names = self.name(tiles.iter_mut().flat_map(tiles::unnamed).collect()).await;
         for (tile, (Tile { kind, .. }, _)) in tiles.iter_mut().zip(&queries.tiles) {
             self.judge(&Vec::from_iter(kind.measures().iter().map(|it| &**it)), &kind.sources(), &mut tile.quality);
+            if matches!(kind, TileKind::Rows { source, columns, .. } if source.misread_rows(columns).is_some()) {
+                tile.quality.add(DoubtKind::Ambiguous, ALL_TIME);
+            }
             let shown: Vec<_> = tiles::unnamed(tile).iter().filter_map(|it| of_names.get(it.column)).collect();
             shown.into_iter().for_each(|quality| tile.quality.merge(quality));
         }

@@ -11,6 +11,7 @@ pub mod currencies;
 pub mod dense_ids;
 pub mod filter;
 pub mod groups;
+pub mod keyed_amounts;
 pub mod order;
 pub mod row_blocks;
 pub mod selection;
@@ -245,6 +246,7 @@ impl<'a> Execution<'a> {
             Reduction::Rows(kept) => (kept.concatenated()?, kept.count),
             Reduction::Groups(grouped) => {
                 let rows = grouped.finish(self.plan, context)?;
+                keyed_amounts::check_order(self.plan, &rows, self.slice, context)?;
                 (answer_columns(self.plan, &rows, context, &mut 0)?, rows.num_rows())
             }
         };

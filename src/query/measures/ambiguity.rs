@@ -10,6 +10,12 @@ pub enum Ambiguity {
     Source(String),
     /// It is unclear whether this column of a view is money, or in which currency.
     Money(String),
+    /// A view's column with the currency may not be that of this one.
+    Currency(String),
+    /// This column of a view has both minor and whole units.
+    Units(String),
+    /// This value is summed or averaged, and several rows may have the same one.
+    Repeated(String),
 }
 
 /// With the way out.
@@ -24,6 +30,21 @@ impl fmt::Display for Ambiguity {
                 out,
                 "the view's '{column}' may be no money, or converted already. If it is in its row's currency, add it to \
                  [money] amounts; if in one currency, set `currency`; if it is no money, set format = \"number\""
+            ),
+            Self::Currency(column) => write!(
+                out,
+                "the view's currency may not be that of '{column}'. Select it from the row that has the amount, and group \
+                 or partition by it; if the amounts are all in one currency, set the measure's `currency`"
+            ),
+            Self::Units(column) => write!(
+                out,
+                "the view's '{column}' has both minor and whole units. Convert one of them where it is selected, under a \
+                 name that [money] has for the new unit, as in `fee * 100 as cents`"
+            ),
+            Self::Repeated(value) => write!(
+                out,
+                "'{value}' may count several times, as an order's amount does for each of its items. Take it `from` its \
+                 own table; or join the other tables by their whole `key`, or group them by what they are joined on"
             ),
         }
     }

@@ -326,12 +326,7 @@ impl<'a> Definer<'a> {
             value = value.only_if(filter.clone().into());
         }
         let money = money.map(|it| it.money);
-        // Without currencies and units, the number is the same whatever it is.
-        let has_units = !self.catalog.money().minor_units.is_empty() && scope.config.currency.is_none();
-        let matters = |money: &PartMoney| has_units || !matches!(money, PartMoney::In(_));
-        let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
-        let unclear = unclear.filter(|_| money.as_ref().is_some_and(matters));
-        let ambiguity = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
+        let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope.config);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
@@ -348,6 +343,29 @@ impl<'a> Definer<'a> {
                 .binary(Arithmetic::Divide, part(PartFunction::Count, None, true)),
             Some(function) => part(function, money, is_count || is_whole && !call.is_percentile()),
         })
+    }
+
+    /// `inputs`: the columns of the call's argument.
+    fn ambiguity(
+        &self,
+        call: &MeasureAggregate,
+        inputs: &[usize],
+        money: Option<&PartMoney>,
+        source: &MeasureSource,
+        config: &MeasureConfig,
+    ) -> Option<Ambiguity> {
+        let is_count = matches!(call.like(), Function::Count | Function::CountDistinct);
+        let argument = call.argument.as_ref().filter(|_| !is_count)?;
+        let is_by_row = money.is_some_and(|money| !matches!(money, PartMoney::In(_)));
+        // Without currencies and units, the number is the same whatever it is.
+        let has_units = money.is_some() && !self.catalog.money().minor_units.is_empty() && config.currency.is_none();
+        let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
+        let unclear = unclear.filter(|_| has_units || is_by_row);
+        let repeats =
+            matches!(call.like(), Function::Sum | Function::Avg) && source.repeats(argument, call.filter.as_ref());
+        let misread = source.misread_amounts(inputs, is_by_row);
+        let unclear = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
+        misread.or(unclear).or_else(|| repeats.then(|| Ambiguity::Repeated(argument.to_string())))
     }
 
     /// Of an aggregate over this.

@@ -16,7 +16,7 @@ use holdfast_rpc::caller::Caller;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::null_visibility::NullVisibility;
-use super::{Measure, Measures, query_names, table_edits};
+use super::{Measure, MeasureCurrency, Measures, query_names, table_edits};
 use crate::QueryError;
 use crate::note::AnswerNote;
 use crate::relational::syntax;
@@ -46,6 +46,8 @@ pub struct MeasureGuards {
     pub unknown_values: bool,
     /// At a sum of several values of a measure that does not add up.
     pub sums: bool,
+    /// Where amounts in different currencies are combined or compared.
+    pub currencies: bool,
 }
 
 /// What has stopped the earlier runs of a query.
@@ -54,6 +56,7 @@ pub struct MeasureDoubts {
     /// Why a measure is unknown for some group.
     pub unknown: Option<DoubtCode>,
     pub is_summed: bool,
+    pub mixes_currencies: bool,
 }
 
 impl MeasureDoubts {
@@ -61,13 +64,18 @@ impl MeasureDoubts {
     pub fn add(&mut self, code: DoubtCode) -> bool {
         match code {
             DoubtCode::SummedMeasure => !std::mem::replace(&mut self.is_summed, true),
+            DoubtCode::AddedCurrencies => !std::mem::replace(&mut self.mixes_currencies, true),
             other => self.unknown.replace(other).is_none(),
         }
     }
 
     /// For the next run.
     pub fn guards(self) -> MeasureGuards {
-        MeasureGuards { unknown_values: self.unknown.is_none(), sums: !self.is_summed }
+        MeasureGuards {
+            unknown_values: self.unknown.is_none(),
+            sums: !self.is_summed,
+            currencies: !self.mixes_currencies,
+        }
     }
 }
 
@@ -116,6 +124,15 @@ impl Expansion {
 }
 
 impl Measure {
+    /// As `Formula::power_of_money`, also where only `format` says that it is money. 0 if its currency is not known.
+    pub(super) fn power_of_currency(&self) -> i32 {
+        match self.formula.parts().iter().any(|part| part.money.is_some()) {
+            _ if self.currency == MeasureCurrency::Unknown => 0,
+            true => self.formula.power_of_money(),
+            false => 1,
+        }
+    }
+
     /// For a group with several currencies, or without an exchange rate.
     pub(super) fn may_be_unknown(&self) -> bool {
         self.apart_by().is_some() || self.formula.parts().iter().any(|part| part.is_converted())

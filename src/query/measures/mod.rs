@@ -14,6 +14,7 @@ mod aggregate;
 mod ambiguity;
 mod amounts;
 pub mod branch;
+mod column_kinds;
 pub mod conversion;
 mod definition;
 pub mod document;
@@ -31,7 +32,10 @@ mod table_edits;
 mod table_use;
 mod timings;
 mod value_names;
+mod value_rows;
 mod view_columns;
+mod view_currencies;
+mod view_rows;
 
 use std::sync::Arc;
 
@@ -126,13 +130,17 @@ impl Measures {
     }
 
     /// Of the definitions that can be read in two ways.
-    pub fn ambiguities(&self) -> Vec<DefinitionMistake> {
+    pub fn ambiguities(&self, catalog: &Catalog) -> Vec<DefinitionMistake> {
         let of_measure = |measure: &Arc<Measure>| {
             let ambiguity = measure.formula.parts().into_iter().find_map(|part| part.ambiguity.as_ref())?;
             let reason = format!("measure '{}' is never exact: {ambiguity}", measure.name);
-            Some(DefinitionMistake::at(&["measure", &measure.name, "from"], reason))
+            let Some((metric, _)) = measure.name.split_once('.') else {
+                return Some(DefinitionMistake::at(&["measure", &measure.name, "from"], reason));
+            };
+            let place = catalog.metrics().iter().position(|it| *it.name == *metric)?;
+            Some(DefinitionMistake::at(&["metric", &place.to_string(), "select"], reason))
         };
-        self.all.iter().filter(|measure| measure.config.from.is_some()).filter_map(of_measure).collect()
+        self.all.iter().filter(|it| it.config.from.is_some() || !it.is_defined()).filter_map(of_measure).collect()
     }
 
     /// Those that the caller may use in SQL.

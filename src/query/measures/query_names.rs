@@ -216,6 +216,7 @@ impl NameResolver<'_> {
             table.projection =
                 rows.projects.map(|_| Projection { place, items: whole_names(select), sums: Vec::new() });
             table.counting = scope.counting;
+            table.conditions = select.selection.clone().into_iter().flat_map(conjuncts).collect();
             table.is_by_window = is_by_window(select, &table.name);
         } else if let [NamedRows { projects: Some(inner), .. }] = scope.tables.as_slice()
             && !scope.reads_measures

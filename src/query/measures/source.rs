@@ -5,18 +5,19 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use holdfast_model::aggregate_call::AggregateCall;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::{Expr, parse_whole};
-use holdfast_model::metric::{Aggregate, Function, Metric, MetricTable, WINDOW_START};
+use holdfast_model::metric::{Function, Metric, WINDOW_START};
 use holdfast_model::schema::Table;
 use holdfast_model::suggestions::advice;
 use holdfast_model::view::View;
 use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
-use super::{amounts, view_columns};
-use crate::relational::{RelationalPlan, view_plan};
+use super::ambiguity::Ambiguity;
+use super::column_kinds::{ColumnRisks, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
+use super::value_rows::{ValueRole, ValueRows};
+use crate::relational::view_plan;
 use crate::sql::amounts::MINOR_UNIT;
 use crate::sql::builder::{SqlExpr, call, column, text};
 use crate::sql::plan_cache::PLANNER_STACK_BYTES;
@@ -30,6 +31,7 @@ pub struct MeasureSource {
     pub schema: SchemaRef,
     /// For each column of `schema`.
     pub columns: Vec<ColumnKind>,
+    risks: Vec<ColumnRisks>,
     /// The same as 0.3.0 guessed it, by the types of what a view computes. `None`: there is no difference.
     guessed_columns: Option<Vec<ColumnKind>>,
     /// `None`: its rows are only the present state.
@@ -142,6 +144,7 @@ impl MeasureSource {
             name: metric.name.to_string(),
             tables: own.iter().map(|table| (table.window, table.name.to_string())).collect(),
             columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, catalog)).collect(),
+            risks: risks_in(own[0]),
             guessed_columns: None,
             time: Some(WINDOW_START.into()),
             filter: None,
@@ -181,7 +184,8 @@ impl MeasureSource {
         let rows = catalog.row_table(&name).ok_or_else(|| format!("the rows of '{name}' cannot be read"))?;
         let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
         let time = table.has_time().then_some(0);
-        Ok(Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog))
+        let source = Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog);
+        Ok(Self { risks: risks_in(rows), ..source })
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -206,6 +210,7 @@ impl MeasureSource {
         let guessed = guessed_kinds(&plan, catalog);
         let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
         let mut source = Self::of_relation(name, schema.clone(), columns, time, view.owner.clone(), catalog);
+        source.risks = stacker::grow(PLANNER_STACK_BYTES, || risks_of_view(&plan, catalog));
         source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
         if time.is_some_and(|time| origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows())) {
             source.clocks = SourceClocks::Cluster;
@@ -239,6 +244,7 @@ impl MeasureSource {
         Self {
             name: name.to_owned(),
             tables: vec![(window, name.to_owned())],
+            risks: vec![ColumnRisks::default(); columns.len()],
             columns,
             guessed_columns: None,
             filter: None,
@@ -270,6 +276,28 @@ impl MeasureSource {
             _ => *guessed,
         };
         Self { columns: self.columns.iter().zip(guessed).map(kind).collect(), ..self }
+    }
+
+    /// Why the amounts in these columns may be misread. `is_by_row`: they are taken to be in their row's currency.
+    pub(super) fn misread_amounts(&self, columns: &[usize], is_by_row: bool) -> Option<Ambiguity> {
+        let name = |column: &usize| self.schema.field(*column).name().clone();
+        let is_foreign =
+            |it: &&usize| is_by_row && self.columns[**it].is_money() && self.risks[**it].has_foreign_currency;
+        let mixed = columns.iter().find(|it| self.risks[**it].mixes_units).map(name).map(Ambiguity::Units);
+        mixed.or_else(|| columns.iter().find(is_foreign).map(name).map(Ambiguity::Currency))
+    }
+
+    /// Why rows that show these columns beside their currency are never exact, with the way out.
+    pub fn misread_rows(&self, columns: &[String]) -> Option<String> {
+        let columns: Vec<_> = columns.iter().filter_map(|name| place_of(name, &self.schema)).collect();
+        self.misread_amounts(&columns, true).map(|ambiguity| ambiguity.to_string())
+    }
+
+    /// Would a sum of `argument` count one value for several rows?
+    pub(super) fn repeats(&self, argument: &ast::Expr, filter: Option<&ast::Expr>) -> bool {
+        let column = |name: &str| place_of(name, &self.schema).map(|place| self.risks[place].rows.clone());
+        let is_chosen = filter.is_some_and(|filter| ValueRows::over_source(filter, &column).role == ValueRole::Place);
+        !is_chosen && ValueRows::over_source(argument, &column).repeats_in_source()
     }
 
     /// The worth of a minor unit in each row. `fixed`: the currency of all rows, if the definition names one.
@@ -355,78 +383,6 @@ fn can_group_by(field: &Field, time: Option<&str>) -> bool {
 
 fn owner_of(table: &Table) -> Option<String> {
     table.has_owner().then(|| table.columns[table.partition_by].name.clone())
-}
-
-fn is_decimal(field: &Field) -> bool {
-    matches!(field.data_type(), DataType::Decimal128(_, 1..))
-}
-
-/// For a view's columns: by the table's column that one is, or else by its own name and type.
-fn guessed_kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind> {
-    let schema = plan.schema();
-    let origins = plan.result.columns.iter().map(|column| &plan.facts.columns[*column].origin);
-    let kind =
-        |(field, origin): (&Arc<Field>, &Option<(Arc<MetricTable>, usize)>)| match (origin, kind_of(field, catalog)) {
-            (Some((table, place)), own) => match kind_in(table, *place, catalog) {
-                ColumnKind::Plain => own,
-                traced => traced,
-            },
-            (None, ColumnKind::Plain) if is_decimal(field) => ColumnKind::LikelyAmount,
-            (None, own) => own,
-        };
-    schema.fields().iter().zip(origins).map(kind).collect()
-}
-
-/// What a view computes follows from its expression, unless `[money]` names the column.
-fn derived_kinds(plan: &RelationalPlan, guessed: &[ColumnKind], catalog: &Catalog) -> Vec<ColumnKind> {
-    let mut kinds = view_columns::kinds(plan, catalog);
-    let schema = plan.schema();
-    for (place, kind) in kinds.iter_mut().enumerate() {
-        let is_named = matches!(kind_of(schema.field(place), catalog), ColumnKind::Amount | ColumnKind::MinorAmount);
-        // A table's column stays what it is there. Without a list, any decimal is taken for money there, too.
-        let is_as_in_table =
-            plan.facts.columns[plan.result.columns[place]].origin.is_some() || catalog.money().amounts.is_none();
-        if is_named || is_as_in_table && matches!(kind, ColumnKind::Plain | ColumnKind::LikelyAmount) {
-            *kind = guessed[place];
-        }
-    }
-    kinds
-}
-
-fn kind_of(field: &Field, catalog: &Catalog) -> ColumnKind {
-    match catalog.money() {
-        money if money.is_in_minor_units(field.name()) => ColumnKind::MinorAmount,
-        money if money.amounts.is_none() && is_decimal(field) => ColumnKind::LikelyAmount,
-        money if money.amounts.is_some() && money.is_amount(field.name(), field.data_type()) => ColumnKind::Amount,
-        _ => ColumnKind::Plain,
-    }
-}
-
-pub(super) fn kind_in(table: &MetricTable, place: usize, catalog: &Catalog) -> ColumnKind {
-    let metric = &table.metric;
-    match place.checked_sub(1 + metric.group.len()).and_then(|at| metric.aggregates.get(at)) {
-        Some(Aggregate { function: Function::Avg | Function::CountDistinct, .. }) => ColumnKind::Unsummable,
-        Some(Aggregate { function: Function::Count, .. }) => ColumnKind::Plain,
-        Some(aggregate) => kind_of_aggregate(aggregate, &metric.table, catalog),
-        None => kind_of(table.schema.field(place), catalog),
-    }
-}
-
-/// An aggregate over an amount is one.
-fn kind_of_aggregate(aggregate: &Aggregate, table: &Table, catalog: &Catalog) -> ColumnKind {
-    let argument = match parse_whole(&aggregate.sql) {
-        Ok(ast::Expr::Function(call)) => {
-            AggregateCall::recognise(&call, &aggregate.sql).ok().flatten().and_then(|it| it.argument)
-        }
-        _ => None,
-    };
-    let of_column = |name: &str| {
-        place_of(name, &table.schema).map_or(ColumnKind::Plain, |it| kind_of(table.schema.field(it), catalog))
-    };
-    let has_minor_units = table.columns.iter().any(|column| catalog.money().is_in_minor_units(&column.name));
-    let needs_kind = has_minor_units || catalog.money().currency_column(table).is_some();
-    let unclear = if needs_kind { ColumnKind::Unsummable } else { ColumnKind::Plain };
-    argument.and_then(|argument| amounts::kind(&argument, &of_column)).unwrap_or(unclear)
 }
 
 pub fn place_of(column: &str, schema: &Schema) -> Option<usize> {

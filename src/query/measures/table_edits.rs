@@ -1,6 +1,6 @@
 //! Decides which rows stand for a table of measures, and writes the edits that put them there. Pure.
 //!
-//! Invariant: a joined table and other aggregates meet the table as one row for each window, merchant and named group, whichever rows are behind the measures.
+//! Invariant: a joined table and other aggregates meet the table as one row for each window, merchant and used group, whichever rows are behind the measures.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use holdfast_model::doubt::DoubtCode;
 use holdfast_model::metric::WINDOW_START;
 use holdfast_model::sql_error::{SqlError, SqlErrorKind};
 use holdfast_model::work_limit::WorkStep;
-use sqlparser::ast::Expr;
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
 use super::expansion::{Expansion, ExpansionInput, NullNote, table_name};
@@ -16,7 +16,7 @@ use super::null_visibility::NullVisibility;
 use super::query_names::{BoundNames, KeptName};
 use super::select::MeasureSelect;
 use super::table_use::{CallForm, Certainty, MeasureCall, Mention, Projection, TableUse};
-use super::{Measure, listing};
+use super::{Measure, MeasureCurrency, listing};
 use crate::QueryError;
 use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
@@ -24,6 +24,9 @@ use crate::quality::add_new;
 use crate::relational::budget::allow;
 use crate::relational::trees::has_part;
 use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, call, column, null, number};
+use crate::sql::money_marks::marked;
+use crate::sql::query_parts::subquery;
+use crate::sql::rewrite::children;
 use crate::sql::tree_edits::{ColumnNaming, StrayNames, TreeEdit, TreeEdits, too_much};
 
 /// Each makes the tree larger by all that it stands for.
@@ -39,6 +42,8 @@ struct TableEditor<'a> {
     tokens: &'a [TokenWithSpan],
     edits: TreeEdits,
     doubtful_sums: Vec<Span>,
+    /// Not all the query's money is in one fixed currency.
+    has_currencies: bool,
     result: Expansion,
 }
 
@@ -50,7 +55,10 @@ pub fn expansion(
 ) -> Result<Expansion, QueryError> {
     let BoundNames { tables, kept_names, doubtful_sums, nulls } = names;
     let result = Expansion { nulls, ..Expansion::default() };
-    let mut editor = TableEditor { input, readable, tokens, edits: TreeEdits::default(), doubtful_sums, result };
+    let edits = TreeEdits::default();
+    let mut editor = TableEditor { input, readable, tokens, edits, doubtful_sums, has_currencies: false, result };
+    let used: Vec<_> = tables.iter().flat_map(|table| editor.selected_measures(table)).collect();
+    editor.has_currencies = !matches!(currencies_of(&used)[..], [] | [MeasureCurrency::One(_)]);
     for table in tables.iter().filter(|table| editor.has_plain_sums(table)).collect::<Vec<_>>() {
         table.calls.iter().for_each(|call| editor.take_as_plain_sum(call));
     }
@@ -160,7 +168,9 @@ impl<'a> TableEditor<'a> {
                 && it.certainty != Certainty::OrAlias
                 && inner.iter().any(|name| name.eq_ignore_ascii_case(&it.name.value))
         };
-        Ok(if table.mentions.iter().any(is_inner) { select.into_subquery() } else { select })
+        // Only the relational planner looks for the currencies of several measures in one expression.
+        let needs_subquery = table.mentions.iter().any(is_inner) || currencies_of(measures).len() > 1;
+        Ok(if needs_subquery { select.into_subquery() } else { select })
     }
 
     /// The names that can only mean a group, which some of the measures have.
@@ -188,7 +198,13 @@ impl<'a> TableEditor<'a> {
 
     fn value(&self, select: &MeasureSelect<'_>, measure: &Measure) -> SqlExpr {
         let is_strict = self.input.guards.unknown_values && self.result.nulls != NullVisibility::Shown;
-        if is_strict { select.strictly_checked(measure) } else { select.checked(measure) }
+        let value = if is_strict { select.strictly_checked(measure) } else { select.checked(measure) };
+        match (select.currency(measure), measure.power_of_currency()) {
+            (Some(currency), power) if power != 0 && self.has_currencies && self.input.guards.currencies => {
+                marked(value, currency, power)
+            }
+            _ => value,
+        }
     }
 
     /// For a `select` that has `measure(x)`.
@@ -219,9 +235,8 @@ impl<'a> TableEditor<'a> {
             self.add(*place, TreeEdit::Filter(Box::new(column(ROW_NUMBER).or_else(number(1)).equals(number(1)))))?;
         }
         let owner = owner(&select, &measures);
-        let keys = key_list(named_groups(table, &select, &[]).into_iter().chain(owner));
         add_new(&mut groups, owner);
-        let place = call("row_number", []).over(keys.into_iter().map(column).collect(), Vec::new());
+        let place = call("row_number", []).over(keys_of_rows(table, &select, owner), Vec::new());
         Ok(SqlSelect::all_and([place.named(ROW_NUMBER)], select.relation(&groups)).into_table())
     }
 
@@ -359,6 +374,55 @@ fn named_groups<'a>(table: &TableUse, select: &MeasureSelect<'a>, measures: &[&M
             || measures.iter().any(|it| it.apart_by() == Some(*name))
     };
     select.dimensions().into_iter().map(|it| it.name.as_str()).filter(is_needed).collect()
+}
+
+/// What tells apart the rows that a joined table and other aggregates meet.
+///
+/// A group that only chooses rows would repeat the joined table's. Its conditions take its place.
+fn keys_of_rows<'a>(table: &TableUse, select: &MeasureSelect<'a>, owner: Option<&'a str>) -> Vec<SqlExpr> {
+    let groups = named_groups(table, select, &[]);
+    let own = |name: &Ident| {
+        let is_sure = table.mentions.iter().any(|it| it.name.span == name.span && it.certainty == Certainty::Sure);
+        groups.iter().copied().chain([WINDOW_START]).find(|it| is_sure && it.eq_ignore_ascii_case(&name.value))
+    };
+    let mut choosing = Vec::new();
+    let mut conditions = Vec::new();
+    for condition in table.conditions.iter().filter(|_| table.joined_columns.is_some()) {
+        let mut condition = condition.clone();
+        let mut names = Vec::new();
+        if name_own_columns(&mut condition, &own, &mut names) && !names.is_empty() {
+            choosing.extend(names.iter().map(|name| name.span));
+            let is_of_keys = |name: &Ident| own(name).is_some_and(|it| it == WINDOW_START || Some(it) == owner);
+            conditions.extend((!names.iter().all(is_of_keys)).then(|| SqlExpr::from(condition)));
+        }
+    }
+    let is_used = |group: &&str| {
+        table.mentions.iter().any(|it| it.name.value.eq_ignore_ascii_case(group) && !choosing.contains(&it.name.span))
+    };
+    key_list(groups.iter().copied().filter(is_used).chain(owner)).into_iter().map(column).chain(conditions).collect()
+}
+
+/// Writes each name as the table has it, and adds it to `names`. False: the expression needs anything else.
+fn name_own_columns<'a>(expr: &mut Expr, own: &impl Fn(&Ident) -> Option<&'a str>, names: &mut Vec<Ident>) -> bool {
+    let name = match expr {
+        Expr::Identifier(name) => Some(name.clone()),
+        Expr::CompoundIdentifier(parts) => parts.last().cloned(),
+        _ => None,
+    };
+    let Some(name) = name else {
+        return subquery(expr).is_none() && children(expr).into_iter().all(|part| name_own_columns(part, own, names));
+    };
+    let Some(found) = own(&name) else { return false };
+    *expr = column(found).into();
+    names.push(name);
+    true
+}
+
+/// Each once, of those that are money.
+fn currencies_of<'a>(measures: &[&'a Measure]) -> Vec<&'a MeasureCurrency> {
+    let mut all = Vec::new();
+    add_new(&mut all, measures.iter().filter(|it| it.power_of_currency() != 0).map(|it| &it.currency));
+    all
 }
 
 fn owner<'a>(select: &MeasureSelect<'a>, measures: &[&Measure]) -> Option<&'a str> {

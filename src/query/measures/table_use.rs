@@ -3,7 +3,7 @@
 //! Invariant: it has only such names as can mean that table where they stand.
 
 use holdfast_model::window::WindowKind;
-use sqlparser::ast::Ident;
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::Span;
 
 use super::named_rows::MeasureNumber;
@@ -24,6 +24,8 @@ pub struct TableUse {
     pub mentions: Vec<Mention>,
     /// The other aggregates of its `select` that a repeated row would change.
     pub counting: Vec<Span>,
+    /// Those of `where` in its `select`.
+    pub conditions: Vec<Expr>,
     /// Its `select` only passes on rows.
     pub projection: Option<Projection>,
 }
@@ -40,6 +42,7 @@ impl TableUse {
             calls: Vec::new(),
             mentions: Vec::new(),
             counting: Vec::new(),
+            conditions: Vec::new(),
             projection: None,
         }
     }

@@ -4,30 +4,40 @@
 
 use std::collections::BTreeMap;
 
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Field};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::Function;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::amounts;
-use super::source::{ColumnKind, kind_in};
+use super::column_kinds::{kind_in, kind_of};
+use super::source::ColumnKind;
 use crate::relational::RelationalPlan;
 use crate::relational::columns::{ColumnNumber, QueryColumns};
 use crate::relational::plan::{
     GroupCall, GroupFunction, PlanNode, PlanOperator, Recursion, SubqueryResult, TableScan, WindowFunction,
 };
 use crate::relational::scalar::Scalar;
+use crate::relational::trees::has_part;
 use crate::sql::rewrite::children;
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Meaning {
-    kind: ColumnKind,
+pub struct Meaning {
+    pub kind: ColumnKind,
+    /// Like `kind`, but it tells only minor from whole units. It is unclear if there are both.
+    unit: ColumnKind,
     /// The first one that its values come from.
     table: Option<MetricTableId>,
     /// That table has a currency in each row, as one of exchange rates has.
     is_by_currency: bool,
     is_currency: bool,
+}
+
+impl Meaning {
+    pub fn mixes_units(&self) -> bool {
+        self.unit == ColumnKind::UnclearAmount
+    }
 }
 
 struct Meanings<'a> {
@@ -39,10 +49,10 @@ struct Meanings<'a> {
 }
 
 /// For each column of the result. It needs a stack of `PLANNER_STACK_BYTES`.
-pub fn kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind> {
+pub fn meanings(plan: &RelationalPlan, catalog: &Catalog) -> Vec<Meaning> {
     let mut meanings = Meanings { plan, catalog, known: BTreeMap::new(), joins_by_currency: false };
     plan.facts.shared.iter().chain([&plan.result]).for_each(|relation| meanings.follow(&relation.plan));
-    plan.result.columns.iter().map(|column| meanings.of(*column).kind).collect()
+    plan.result.columns.iter().map(|column| meanings.of(*column)).collect()
 }
 
 impl Meanings<'_> {
@@ -58,7 +68,8 @@ impl Meanings<'_> {
     fn copy(&mut self, column: ColumnNumber, sources: impl IntoIterator<Item = ColumnNumber>) {
         let all: Vec<_> = sources.into_iter().map(|source| self.of(source)).collect();
         let kind = amounts::common(all.iter().map(|it| it.kind)).unwrap_or(ColumnKind::UnclearAmount);
-        self.known.insert(column, Meaning { kind, ..all.first().copied().unwrap_or_default() });
+        let unit = amounts::common(all.iter().map(|it| it.unit)).unwrap_or(ColumnKind::UnclearAmount);
+        self.known.insert(column, Meaning { kind, unit, ..all.first().copied().unwrap_or_default() });
     }
 
     fn follow(&mut self, node: &PlanNode) {
@@ -80,7 +91,7 @@ impl Meanings<'_> {
             }
             PlanOperator::Compute(all) => {
                 for (column, scalar) in all {
-                    self.known.insert(*column, self.of_scalar(scalar));
+                    self.known.insert(*column, self.of_scalar(scalar, *column));
                 }
             }
             PlanOperator::Group(group) => group.calls.iter().for_each(|call| self.aggregate(call.output, call)),
@@ -121,6 +132,7 @@ impl Meanings<'_> {
             };
             let meaning = Meaning {
                 kind,
+                unit: kind,
                 table: Some(scan.table.id),
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),
@@ -136,11 +148,12 @@ impl Meanings<'_> {
     fn aggregate(&mut self, output: ColumnNumber, call: &GroupCall) {
         let counts = matches!(call.function, GroupFunction::Plain(Function::Count | Function::CountDistinct));
         if let Some(argument) = call.argument.as_ref().filter(|_| !counts) {
-            self.known.insert(output, self.of_scalar(argument));
+            self.known.insert(output, self.of_scalar(argument, output));
         }
     }
 
-    fn of_scalar(&self, scalar: &Scalar) -> Meaning {
+    /// `output` gets its values.
+    fn of_scalar(&self, scalar: &Scalar, output: ColumnNumber) -> Meaning {
         if let Some(column) = scalar.as_column() {
             return self.of(column);
         }
@@ -152,7 +165,26 @@ impl Meanings<'_> {
         };
         let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
         let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
-        Meaning { kind, is_currency: false, ..first }
+        Meaning { kind, unit: self.unit(scalar, output), is_currency: false, ..first }
+    }
+
+    /// An expression that scales by a number has the unit that `[money]` gives to its name.
+    fn unit(&self, scalar: &Scalar, output: ColumnNumber) -> ColumnKind {
+        use ColumnKind::{Plain, UnclearAmount};
+        let output = &self.columns()[output];
+        let named = kind_of(&Field::new(&output.name, output.data_type.clone(), true), self.catalog);
+        let units = || scalar.inputs.iter().map(|input| self.of(*input).unit);
+        let has = |mut is_it: fn(&ast::Expr) -> bool| has_part(&mut (*scalar.ast).clone(), &mut is_it);
+        let input = |name: &str| scalar.inputs.iter().find(|it| it.to_string() == name).map(|it| self.of(*it).unit);
+        match amounts::kind(&scalar.ast, &|name| input(name).unwrap_or_default()) {
+            _ if !output.data_type.is_numeric() => Plain,
+            Some(Plain) => Plain,
+            _ if units().any(|unit| unit == UnclearAmount) => UnclearAmount,
+            _ if named.is_money() && has(scales) => named,
+            Some(unit) => unit,
+            None if amounts::common(units()).is_none() && !has(divides) => UnclearAmount,
+            None => named,
+        }
     }
 
     /// Does it multiply or divide money by what may be an exchange rate?
@@ -180,6 +212,20 @@ impl Meanings<'_> {
         }
         false
     }
+}
+
+/// By a power of ten, as between minor and whole units.
+fn scales(expr: &ast::Expr) -> bool {
+    let is_scale = |side: &ast::Expr| {
+        let digits = side.to_string();
+        [0.001, 0.01, 100.0, 1000.0].iter().any(|scale: &f64| digits.parse() == Ok(*scale))
+    };
+    matches!(expr, ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply | BinaryOperator::Divide, right }
+        if is_scale(left) || is_scale(right))
+}
+
+fn divides(expr: &ast::Expr) -> bool {
+    matches!(expr, ast::Expr::BinaryOp { op: BinaryOperator::Divide, .. })
 }
 
 fn columns_in(expr: &mut ast::Expr) -> Vec<ColumnNumber> {

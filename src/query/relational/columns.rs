@@ -7,9 +7,10 @@ use std::fmt;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Field, Schema};
 use holdfast_model::collation::Collation;
 use holdfast_model::metric::MetricTable;
+use holdfast_model::money::Money;
 use sqlparser::ast::{self, Ident};
 use sqlparser::tokenizer::Span;
 
@@ -100,6 +101,11 @@ impl QueryColumn {
             money: ColumnMoney::default(),
             money_role: MoneyRole::None,
         }
+    }
+
+    /// By its name and its type.
+    pub fn is_currency_by(&self, money: &Money) -> bool {
+        money.currency_field(&Schema::new(vec![Field::new(&self.name, self.data_type.clone(), true)])).is_some()
     }
 }
 

@@ -13,12 +13,14 @@ pub mod clock_use;
 pub mod columns;
 mod currencies;
 pub mod explain;
+pub mod meetings;
 pub mod outline;
 pub mod plan;
 mod pushdown;
 pub mod run;
 pub mod scalar;
 pub mod syntax;
+mod traced_amounts;
 pub mod trees;
 
 use std::sync::Arc;
@@ -38,6 +40,7 @@ use sqlparser::tokenizer::{Span, TokenWithSpan};
 
 use super::QueryError;
 use super::lookups::metric_view::MetricView;
+use super::measures::expansion::may_name_measures;
 use super::sql::built_query::BuiltQuery;
 use super::sql::normalised_sql::{NormalisedSql, TextLimits};
 use super::sql::parse::{SelectClauses, SelectItem};
@@ -47,6 +50,7 @@ use super::sql::planner;
 use super::sql::tree_edits::TreeEdits;
 use bind::PlanFacts;
 use columns::QueryColumns;
+use meetings::AmountMeetings;
 use plan::{PlanNode, PlanOperator, Relation, TableScan};
 use pushdown::Pushdown;
 use scalar::ScalarCompiler;
@@ -91,6 +95,7 @@ pub struct RelationalPlan {
     /// The values of the literals.
     pub params: Vec<ArrayRef>,
     pub is_explain: bool,
+    pub meetings: AmountMeetings,
 }
 
 impl RelationalPlan {
@@ -170,7 +175,11 @@ impl RelationalPlan {
             pushdown.push(&mut relation.plan, Vec::new())?;
             number_scans(&mut relation.plan, &mut scans);
         }
-        Ok(Self { result, facts, params, is_explain: parsed.is_explain })
+        let meetings = match may_name_measures(text) {
+            true => meetings::find(&result, &facts.shared, compiler, input.catalog.money())?,
+            false => AmountMeetings::default(),
+        };
+        Ok(Self { result, facts, params, is_explain: parsed.is_explain, meetings })
     }
 
     pub fn schema(&self) -> SchemaRef {

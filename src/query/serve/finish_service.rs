@@ -92,10 +92,13 @@ impl DraftAnswer {
         self
     }
 
-    fn judge_measures(&mut self, expansion: &Expansion, MeasureDoubts { unknown, is_summed }: MeasureDoubts) {
+    fn judge_measures(&mut self, expansion: &Expansion, doubts: MeasureDoubts) {
+        let MeasureDoubts { unknown, is_summed, mixes_currencies } = doubts;
         self.quality.add_notes(expansion.notes_for(&self.rows));
-        // A measure that meets several currencies itself is null, and the answer shows or states that.
-        if !expansion.may_mix_currencies && unknown.is_none() && !expansion.shows_nulls(&self.rows) {
+        if mixes_currencies {
+            self.quality.add_doubt(DoubtCode::AddedCurrencies, "some groups", NamedData::Nothing);
+        } else if !expansion.may_mix_currencies && unknown.is_none() && !expansion.shows_nulls(&self.rows) {
+            // A measure that meets several currencies itself is null, and the answer shows or states that.
             self.quality.doubt_added_currencies();
         }
         if let Some(code) = unknown.filter(|_| expansion.nulls.is_hidden_among(self.rows.num_rows())) {

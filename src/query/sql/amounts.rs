@@ -10,6 +10,7 @@ use holdfast_model::metric::{Aggregate, Metric, MetricTable};
 use holdfast_model::money::Money;
 use sqlparser::ast::{self, BinaryOperator};
 
+use super::money_marks::mark_of;
 use super::pruning::conjuncts;
 use super::rewrite::{children, without_parentheses};
 use crate::named_data::NamedData;
@@ -131,6 +132,9 @@ fn fixes(metric: &Metric, column: &str) -> bool {
 type FindColumn<'a, C> = &'a dyn Fn(&ast::Expr) -> Option<(C, ColumnMoney<C>)>;
 
 pub fn of_expression<C: Copy + PartialEq>(expr: &ast::Expr, find: FindColumn<'_, C>) -> ColumnMoney<C> {
+    if let Some(mark) = mark_of(expr) {
+        return of_expression(mark.value, find);
+    }
     let mut expr = expr.clone();
     if let Some(value) = value_if_columns_are_equal(&mut expr) {
         return of_expression(value, find);

@@ -10,6 +10,7 @@ pub mod cold_columns;
 pub mod column_meaning;
 pub mod information_schema;
 pub mod matching_days;
+pub mod money_marks;
 pub mod normalised_sql;
 pub mod outputs;
 pub mod parameters;

@@ -42,6 +42,7 @@ pub struct QueryPlan {
     /// Over the columns of the grouping, or else over the columns read.
     pub outputs: Vec<Expr>,
     pub order: Vec<OrderKey>,
+    pub ranked_amounts: Vec<RankedAmount>,
     pub limit: Option<Expr>,
     pub offset: Option<Expr>,
     /// The columns of the answer.
@@ -83,6 +84,17 @@ pub struct PlannedAggregate {
 pub struct OrderKey {
     pub value: OrderValue,
     pub direction: SortOrder,
+}
+
+/// A sort key that is a measure's money.
+#[derive(Debug)]
+pub struct RankedAmount {
+    /// Among the sort keys.
+    pub place: usize,
+    /// Over the columns of the grouping.
+    pub currency: Expr,
+    /// The answer has that currency and an amount as columns.
+    pub is_currency_shown: bool,
 }
 
 #[derive(Debug)]

@@ -17,10 +17,12 @@ use sqlparser::tokenizer::Span;
 
 use super::amounts::{self, AmountCurrency, ColumnMoney};
 use super::column_meaning::caution;
+use super::money_marks::{MoneyUnit, currency_in};
 use super::outputs::{OrderTarget, Outputs, QualifiedNames};
 use super::parse::{OrderItem, SelectClauses, SelectItem};
-use super::plan::{Grouping, OrderKey, OrderValue, PlannedAggregate, QueryPlan};
+use super::plan::{Grouping, OrderKey, OrderValue, PlannedAggregate, QueryPlan, RankedAmount};
 use super::pruning::{ConditionFinder, Pruning, PruningCoverage, conjuncts};
+use super::query_parts::naming_part;
 use super::rewrite::{check_depth, contains, replace, without_parentheses};
 use super::sort_value::{compared_quotient, is_quotient};
 use super::tables;
@@ -112,6 +114,17 @@ struct Groups {
     are_outputs: bool,
 }
 
+impl Groups {
+    /// For the cast of an aggregate of a key: that key, as a column of the grouping.
+    fn key_behind(&self, expr: &ast::Expr) -> Option<ast::Expr> {
+        let ast::Expr::Identifier(name) = naming_part(expr) else { return None };
+        let call = (0..self.aggregates.len()).find(|index| aggregate_name(*index) == name.value)?;
+        let argument = self.aggregates[call].argument.as_ref()?;
+        let key = self.keys.iter().position(|key| without_parentheses(key) == argument)?;
+        Some(column(key_name(key), name.span))
+    }
+}
+
 /// The conditions of `where`, by how they are used.
 #[derive(Default)]
 struct Conditions {
@@ -123,8 +136,7 @@ struct Conditions {
 impl Planner<'_> {
     fn plan(&self, Resolved { query, conditions, qualified }: Resolved) -> Result<QueryPlan, SqlError> {
         let Conditions { pruning, day_filter, filter } = self.conditions(conditions)?;
-        let visible = self.visible_columns();
-        let mut outputs = Outputs::of(self.text, query.items, &visible, qualified);
+        let mut outputs = Outputs::of(self.text, query.items, &self.visible_columns(), qualified);
         let mut keys = self.group_keys(query.group_by, &outputs)?;
         let mut order = Vec::with_capacity(query.order_by.len());
         for item in query.order_by {
@@ -174,7 +186,6 @@ impl Planner<'_> {
         let over = grouping.as_ref().map_or(&read_schema, |grouping| &grouping.schema);
         let compiled: Vec<_> =
             outputs.columns.iter().map(|output| self.compile(&output.ast, over)).collect::<Result<_, _>>()?;
-        let schema = answer_schema(&outputs, &compiled);
         Ok(QueryPlan {
             table: self.table.clone(),
             view: None,
@@ -184,13 +195,14 @@ impl Planner<'_> {
             day_filter,
             filter,
             read_columns: read,
+            ranked_amounts: self.ranked_amounts(&order, &outputs, groups.as_ref(), over)?,
             order: self.order_keys(order, &outputs, &compiled, over)?,
+            schema: answer_schema(&outputs, &compiled),
             outputs: compiled,
             limit: self.row_count(query.limit, "limit")?,
             offset: self.row_count(query.offset, "offset")?,
             read_schema,
             grouping,
-            schema,
         })
     }
 
@@ -224,6 +236,31 @@ impl Planner<'_> {
             Ok(OrderKey { value, direction: SortOrder { collation, ..direction } })
         };
         order.into_iter().map(key).collect()
+    }
+
+    fn ranked_amounts(
+        &self,
+        order: &[(OrderTarget, SortOrder)],
+        outputs: &Outputs<'_>,
+        groups: Option<&Groups>,
+        over: &Schema,
+    ) -> Result<Vec<RankedAmount>, SqlError> {
+        let mut found = Vec::new();
+        for (place, (target, _)) in order.iter().enumerate() {
+            let key = match target {
+                OrderTarget::Output(index) => &outputs.columns[*index].ast,
+                OrderTarget::Expr(expr) => expr,
+            };
+            let Some(currency) = currency_in(&mut key.clone()) else { continue };
+            let own = groups.and_then(|groups| groups.key_behind(&currency));
+            let unit = |expr: &ast::Expr| MoneyUnit::of_tree(&mut expr.clone(), own.as_ref());
+            if unit(key).is_money() {
+                let shown: Vec<_> = outputs.columns.iter().map(|it| unit(&it.ast)).collect();
+                let is_currency_shown = shown.contains(&MoneyUnit::Currency) && shown.iter().any(|it| it.is_money());
+                found.push(RankedAmount { place, currency: self.compile(&currency, over)?, is_currency_shown });
+            }
+        }
+        Ok(found)
     }
 
     /// Writes column names as the table does, without a table's name before them, and splits `where` into its

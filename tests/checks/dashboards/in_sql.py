@@ -61,6 +61,11 @@ RIGHT: list[tuple[str, list[list[int]]]] = [
         "select measure(sales), sum((select spend from targets where day = date(window_start))) from measures_day",
         [[120, 30]],
     ),
+    (
+        f"select measure(m.sales), sum(spend) from measures_day m join {ON} where m.channel in ('app', 'shop')",
+        [[50, 10]],
+    ),
+    (f"select measure(buyers), sum(spend) from measures_day m join {ON} where channel <> 'app'", [[2, 30]]),
     ("select sum((basket)) from (select 1) one, measures_day", [[30]]),
     ("select sum((sales)), max(sales) from measures_day", [[120, 60]]),
     ("select sum(s.basket), sum(buyers) from (select window_start, basket, buyers from measures_day) s", [[30, 3]]),

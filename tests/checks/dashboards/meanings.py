@@ -16,6 +16,7 @@ VIEWS = {
     "both": "with days as (select seller, at, currency, sum(cents) as total from items group by 1, 2, 3) "
     "select * from days union all select seller, at, currency, 0 from items",
     "mixed": "select seller, at, currency, cents x from items union all select seller, at, currency, fee from items",
+    "paired": "select a.seller, a.at, a.currency, b.fee from items a join items b on b.id = a.id + 1",
     "converted": "select seller, at, i.currency, fee * rate as dollars from items i join rates r using (currency)",
 }
 MEASURES = {
@@ -27,6 +28,7 @@ MEASURES = {
     "said": ("from = 'converted', value = 'sum(dollars)', currency = 'USD'", "8"),
     "unsaid": ("from = 'converted', value = 'sum(dollars)'", None),
     "two_units": ("from = 'mixed', value = 'sum(x)'", None),
+    "mispaired": ("from = 'paired', value = 'max(fee)'", None),
     "all_rows": ("from = 'table.items', value = 'count(*)'", "4"),
     "counted_rows": ("from = 'metric.items', value = 'count(*)'", "3"),
     "which_rows": ("from = 'items', value = 'count(*)'", None),
@@ -66,10 +68,135 @@ rates = "rates"
 name = "all"
 tiles = [{{ figures = {list(MEASURES)} }}, {{ rows = "items", columns = ["cents"] }}]
 
+[[dashboard]]
+name = "paired"
+tiles = [{{ rows = "paired", columns = ["fee"] }}, {{ rows = "paired", columns = ["at"] }}]
+
 [measure]
 """
 CONFIG += "".join(f"{name} = {{ {keys} }}\n" for name, (keys, _) in MEASURES.items())
 CONFIG += "".join(f"[[view]]\nname = '{name}'\nowner = 'seller'\nsql = '{sql}'\n" for name, sql in VIEWS.items())
+SHOP = """
+[[table]]
+name = "orders"
+key = ["id"]
+partition_by = "seller"
+time = "at"
+columns = { id = "int", seller = "int", currency = "text", shipping = "int", cents = "int", at = "date",
+    lines = "text" }
+
+[[table]]
+name = "items"
+key = ["id"]
+parent = { table = "orders", column = "order_id", array = "lines" }
+partition_by = "seller"
+time = "at"
+columns = { id = "int", order_id = "int", product = "int", quantity = "int", price = "int",
+    seller = { type = "int", inherited = true },
+    at = { type = "date", inherited = true }, currency = { type = "text", inherited = true },
+    shipping = { type = "int", inherited = true } }
+
+[[table]]
+name = "fees"
+key = ["id"]
+columns = { id = "int", order_id = "int", price = "int" }
+
+[[table]]
+name = "products"
+key = ["id"]
+columns = { id = "int", name = "text", price = "int" }
+
+[money]
+amounts = ["shipping", "price", "x"]
+minor_units = ["cents"]
+"""
+LINES = "from orders o join items i on i.order_id = o.id"
+PAIRS = "from orders o join orders b on b.id = o.cents"
+UNITS = "o.currency, cents from orders o union all select seller, at, currency,"
+FOREIGN = "currency may not be that of"
+REPEATED = "may count several times"
+# What a view selects beside the seller and the time, a measure over it, and what `config check` says of that.
+SOUNDNESS = [
+    (f"o.currency, b.shipping as x {PAIRS}", "max(x)", FOREIGN),
+    (f"o.currency, b.shipping as x {PAIRS} and b.currency = o.currency", "max(x)", None),
+    (f"b.currency, b.shipping as x {PAIRS}", "max(x)", None),
+    (f"coalesce(b.currency, o.currency) as currency, o.shipping as x {PAIRS}", "max(x)", FOREIGN),
+    ("currency, lag(shipping) over (order by id) as x from orders o", "sum(x)", FOREIGN),
+    ("currency, lag(shipping) over (partition by currency order by id) as x from orders o", "sum(x)", None),
+    ("first_value(currency) over (order by id) as currency, shipping as x from orders o", "sum(x)", FOREIGN),
+    ("currency, (select max(shipping) from orders) as x from orders o", "max(x)", FOREIGN),
+    ("'USD' as currency, shipping as x from orders o", "sum(x)", FOREIGN),
+    ("'USD' as currency, shipping as x from orders o where currency = 'USD'", "sum(x)", None),
+    ("upper(coalesce(currency, 'USD')) as currency, shipping as x from orders o", "sum(x)", None),
+    ("currency, shipping x from orders o union all select seller, at, 'USD', price from items", "sum(x)", FOREIGN),
+    (f"o.currency, i.price as x {LINES}", "sum(x)", None),
+    ("currency, price as x from orders o join fees f on f.order_id = o.id", "sum(x)", None),
+    (f"{UNITS} shipping from orders", "sum(cents)", "both minor and whole units"),
+    (f"{UNITS} shipping * 100 as cents from orders", "sum(cents)", None),
+    (f"o.currency, o.shipping as x {LINES}", "sum(x)", REPEATED),
+    (f"o.currency, o.shipping as x {LINES}", "avg(x)", REPEATED),
+    (f"o.currency, o.shipping as x {LINES}", "max(x) / count(distinct x)", None),
+    (f"o.currency, o.shipping + price as x {LINES}", "sum(x)", REPEATED),
+    (f"o.currency, sum(o.shipping) as x {LINES} group by 1, 2, 3", "sum(x)", REPEATED),
+    (f"o.currency, o.shipping as x {LINES} group by o.id, 1, 2, 3, 4", "sum(x)", None),
+    (f"o.currency, o.shipping / count(*) over (partition by o.id) as x {LINES}", "sum(x)", None),
+    (f"o.currency, o.shipping as x {LINES} qualify row_number() over (partition by o.id) = 1", "sum(x)", None),
+    (f"o.currency, quantity, p.price as x {LINES} join products p on p.id = product", "sum(quantity * x)", None),
+    (f"o.currency, i.price as x {LINES} join products p on p.price = i.price", "sum(x)", REPEATED),
+    (
+        "currency, shipping as x from orders o join (select order_id id from items group by 1) i using (id)",
+        "sum(x)",
+        None,
+    ),
+    ("currency, (select sum(price) from fees where order_id = o.id) as x from orders o", "sum(x)", None),
+    ("currency, shipping as x from items o", "sum(x)", REPEATED),
+]
+INHERITED = """
+[[metric]]
+name = "sold"
+table = "items"
+group_by = ["currency"]
+select = ["sum(price) as price", "sum(shipping) as shipping", "max(shipping) as most"]
+windows = ["day"]
+
+[measure]
+m = { from = "items", value = "sum(shipping)" }
+"""
+GUESSED = """
+[[view]]
+name = "v"
+owner = "seller"
+sql = "select seller, at, currency, quantity * 1.5 as bonus from items"
+
+[measure]
+bonus = { from = "v", value = "sum(bonus)" }
+sales = { from = "items", value = "sum(price)" }
+"""
+
+
+def never_exact(server: Server, folder: Path, definitions: str) -> dict[str, str]:
+    """What `config check` says of each measure."""
+    path = folder / "checked.toml"
+    path.write_text(SHOP + definitions)
+    checked = server.run("config", "check", "--config", path)
+    expect(checked.stderr, checked.returncode, 0)
+    return dict(re.findall(r"measure '([\w.]+)' is never exact: (.*)", checked.stderr))
+
+
+def check_soundness(server: Server, folder: Path) -> None:
+    definitions = "".join(
+        f'[[view]]\nname = "v{n}"\nowner = "seller"\nsql = "select o.seller, o.at, {sql}"\n'
+        f'[measure.m{n}]\nfrom = "v{n}"\nvalue = "{value}"\n'
+        for n, (sql, value, _) in enumerate(SOUNDNESS)
+    )
+    said = never_exact(server, folder, definitions)
+    found = [(case, said.get(f"m{n}")) for n, case in enumerate(SOUNDNESS)]
+    expect("views", [(case, text) for case, text in found if (case[2] not in (text or "") if case[2] else text)], [])
+    expect("inherited columns", sorted(never_exact(server, folder, INHERITED)), ["m", "sold.shipping"])
+    expect("a computed column that is no money", never_exact(server, folder, GUESSED), {})
+    # 0.3.0 took it for money by its type, and so accepted this sum.
+    added = never_exact(server, folder, GUESSED + 'both = { value = "sales + bonus" }')
+    expect("definitions that need the guess", list(added), ["bonus"])
 
 
 def check_figure(tile: Json) -> None:
@@ -84,7 +211,12 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
         checked = server.run("config", "check", "--config", server.config)
         named = [CONFIG.splitlines()[int(line) - 1].split()[0] for line in re.findall(r"toml:(\d+):", checked.stderr)]
-        expect("config check", (checked.returncode, named), (0, ["two_units", "unsaid", "which_rows"]))
+        expect(
+            "config check",
+            (checked.returncode, named),
+            (0, ["mispaired", "two_units", "unsaid", "which_rows", "tiles"]),
+        )
+        check_soundness(server, Path(folder))
         server.start()
         send(server, "rates", "currency,rate", "USD,1", "JPY,0.01", "KWD,3")
         # 85, 50 and 15 dollars.
@@ -96,6 +228,9 @@ def main() -> None:
             check_figure(tile)
         shown = {(row["currency"], float(row["cells"][0])) for row in latest["rows"]}
         expect("rows", shown, {("USD", 85), ("JPY", 5000), ("KWD", 5), ("USD", 0)})
+        paired = document(server.request("GET", "/api/v1/dashboards/paired?key=1"))["tiles"]
+        kinds = [[doubt["kind"] for doubt in tile["quality"]["doubts"]] for tile in paired]
+        expect("rows with another row's currency", kinds, [["ambiguous"], []])
         expect("in SQL", float(server.exact("select measure(doubled) from measures_day", 0.1)[0][0]), 300)
         quality = server.query("select measure(unsaid) from measures_day")["quality"]
         expect("an ambiguous one in SQL", [part["code"] for part in quality["unavailable"]], ["ambiguous-measure"])

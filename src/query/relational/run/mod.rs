@@ -14,6 +14,7 @@ mod inner_join;
 mod join;
 mod key_filter;
 pub mod lookup_index;
+mod met_amounts;
 mod percentile;
 mod pipeline;
 mod recursion;
@@ -45,6 +46,7 @@ use crate::quality::add_new;
 use crate::sql::amounts::AmountCurrency;
 use batch::{LazyBatch, bytes_of};
 use key_filter::JoinKeyFilter;
+use met_amounts::SeenAmounts;
 use pipeline::RowPipeline;
 use workspace::Workspace;
 
@@ -85,6 +87,7 @@ struct Runner<'a> {
     /// For recursions: their last rounds, and the rows that all rounds share.
     kept: BTreeMap<ColumnNumber, RowPipeline<'a>>,
     notes: Vec<AnswerNote>,
+    seen_amounts: Vec<SeenAmounts<'a>>,
 }
 
 /// The answer, and the notes on it. `contexts`: as in `Workspace`.
@@ -114,6 +117,7 @@ pub fn run(
     if rows.len() > limits.rows {
         return Err(QueryError::RowsLimit(limits.rows));
     }
+    runner.check_meetings(rows.len())?;
     let columns = rows.columns(&plan.result.columns, work.budget)?;
     if columns.iter().map(bytes_of).sum::<usize>() > MAX_ANSWER_BYTES {
         return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES).into());
@@ -121,7 +125,7 @@ pub fn run(
     let mut notes =
         Vec::from_iter(has_case_miss.load(Ordering::Relaxed).then(|| AnswerNote::new(CASE_NOTE, NamedData::Nothing)));
     notes.extend(adds_currencies.load(Ordering::Relaxed).then(|| AmountCurrency::In(()).note()));
-    add_new(&mut notes, runner.notes);
+    add_new(&mut notes, std::mem::take(&mut runner.notes));
     notes.truncate(MAX_NOTES);
     Ok((RecordBatch::try_new(plan.schema(), columns)?, notes))
 }
@@ -129,7 +133,7 @@ pub fn run(
 impl<'a> Runner<'a> {
     fn new(plan: &'a RelationalPlan, reader: &'a mut dyn TableReader, work: Workspace<'a>) -> Self {
         let (shared, outer_values, kept, notes) = Default::default();
-        Self { plan, reader, work, shared, outer_values, kept, notes }
+        Self { plan, reader, work, shared, outer_values, kept, notes, seen_amounts: Vec::new() }
     }
 
     /// The rows of `node`, with at least the `needed` columns. Rows that `filters` would drop may be left out.
@@ -157,7 +161,8 @@ impl<'a> Runner<'a> {
             }
             PlanOperator::Group(group) => {
                 let (rows, _) = self.first_input(node, &node.operator.reads(), filters)?;
-                self.group(rows, group, node.inputs.get(1))
+                let groups = self.group(rows, group, node.inputs.get(1))?;
+                self.keep_amounts(group, &groups).map(|()| groups)
             }
             PlanOperator::SoleValues(all) => {
                 Ok(sole_values::checked(work, self.first_input(node, &read, filters)?.0, all, needed))

@@ -6,25 +6,54 @@
  * @typedef {{kind: "missing" | "building" | "unavailable" | "not_kept" | "no_rate" | "currencies" | "names" | "clocks"
  *   | "ambiguous", from: string | null, to: string | null}} Doubt
  * @typedef {{exact: boolean, as_of: string | null, delayed: boolean, fallback: boolean, doubts: Doubt[]}} Quality
- * @typedef {{label: string, description: string | null, format: "money" | "number" | "percent", unit: string | null,
- *   digits: number | null, better: "more" | "less" | "neither", explains: boolean}} Measure
- * @typedef {{title: string | null, quality: Quality, problem?: {code: string, detail: string | null}}} AnyTile
- * @typedef {AnyTile & {kind: "figure", measure: string,
- *   sets: {currency: string | null, value: Amount, compared: Amount, previous: Amount}[]}} Figure
- * @typedef {AnyTile & {kind: "series", measure: string, times: string[], previous_times: string[],
- *   sets: {currency: string | null, values: Amount[], previous: Amount[]}[]}} Series
- * @typedef {{value: string | null, label: string | null, amount: Amount, compared: Amount, previous: Amount}} Group
- * @typedef {AnyTile & {kind: "breakdown" | "ranking", measure: string, by: {name: string, label: string},
+ * @typedef {{name: string, label: string, description: string | null, format: "money" | "number" | "percent",
+ *   unit: string | null, digits: number | null, better: "more" | "less" | "neither", explains: boolean, level: boolean,
+ *   has_rows?: boolean}} Measure
+ * @typedef {{name: string, label: string}} Column
+ * @typedef {{value: string | null, label: string | null}} Value
+ * @typedef {Column & {values: Value[]}} ShownFilter
+ * @typedef {{title: string | null, index: number, quality: Quality, problem?: {code: string, detail: string | null},
+ *   unfiltered?: string[], span?: Partial<Period>}} AnyTile
+ * @typedef {{currency: string | null, value: Amount, compared: Amount, previous: Amount}} Cell
+ * @typedef {AnyTile & {kind: "figure", measure: string, sets: (Cell & {goal?: Amount})[]}} Figure
+ * @typedef {Value & {measure: string, rest: boolean, values: Amount[]}} Line
+ * @typedef {AnyTile & {kind: "series", measure: string, measures?: string[], by?: Column, times: string[],
+ *   previous_times: string[], sets: {currency: string | null, values: Amount[], previous: Amount[], lines?: Line[]}[]}} Series
+ * @typedef {Value & {amount: Amount, compared: Amount, previous: Amount}} Group
+ * @typedef {AnyTile & {kind: "breakdown" | "ranking", measure: string, by: Column,
  *   sets: {currency: string | null, groups: Group[], more: number, rest: Amount, total: Amount}[]}} Groups
  * @typedef {AnyTile & {kind: "funnel", steps: {measure: string, currency?: string | null, value: Amount}[]}} Funnel
  * @typedef {AnyTile & {kind: "cohorts", measure: string, cohorts: {month: string, size: Amount, returned: Amount[]}[]}} Cohorts
- * @typedef {AnyTile & {kind: "rows", columns: {name: string, label: string, format: string}[],
- *   rows: {cells: (string | null)[], currency: string | null}[], more: boolean}} Rows
- * @typedef {Figure | Series | Groups | Funnel | Cohorts | Rows} Tile
+ * @typedef {{columns: (Column & {format: string})[], rows: {cells: (string | null)[], currency: string | null}[],
+ *   more: boolean}} RowList
+ * @typedef {{offset: number, limit: number, order: string | null}} Page
+ * @typedef {AnyTile & RowList & Page & {kind: "rows"}} Rows
+ * @typedef {{window?: string, previous_window?: string | null, groups: Value[], currency: string | null,
+ *   values: Cell[]}} MeasureRow
+ * @typedef {AnyTile & Page & {kind: "table", measures: string[], by: Column, rows: MeasureRow[], row_count: number}} Table
+ * @typedef {AnyTile & {kind: "section"}} Section
+ * @typedef {Figure | Series | Groups | Funnel | Cohorts | Rows | Table | Section} Tile
+ * @typedef {{kind: Tile["kind"], title: string | null, measure?: string, by?: Column, pending: true}} PendingTile
  * @typedef {{from: string, to: string, until: string | null}} Span
  * @typedef {Span & {previous: Span}} Spans
+ * @typedef {Span & {previous: Span | null, timezone: string, today: string, in_progress: boolean,
+ *   grain: string | null}} Period
  * @typedef {Spans & {name: string, title: string, timezone: string, today: string, in_progress: boolean, grain: string,
- *   grains: string[], measures: Record<string, Measure>, tiles: Tile[]}} Dashboard
+ *   grains: string[], measures: Record<string, Measure>, filterable?: Column[], filters?: ShownFilter[]}} Heading
+ * @typedef {Heading & {tiles: Tile[]}} Dashboard
+ * @typedef {Heading & {tiles: (Tile | PendingTile)[]}} Outline
+ * @typedef {string | number | boolean | null} Literal
+ * @typedef {{column: string, in?: Literal[], not_in?: Literal[], from?: Literal, to?: Literal}} Condition
+ * @typedef {{filters?: Condition[], span?: string, from?: string, to?: string, timezone?: string, grain?: string,
+ *   keys?: (string | number)[], lang?: string, limit?: number, offset?: number}} Selection
+ * @typedef {Selection & {measures: string[], by?: string[], compare?: string, previous_from?: string,
+ *   previous_to?: string, week_start?: number, currency?: string, order?: string[]}} MeasureRequest
+ * @typedef {Period & {by: Column[], measures: (Measure & {quality: Quality})[], rows: MeasureRow[], row_count: number,
+ *   more: boolean, quality: Quality}} MeasureAnswer
+ * @typedef {{measures: (Measure & {currency: string | null, columns: Column[], grains: string[]})[],
+ *   currencies: boolean}} MeasureList
+ * @typedef {Selection & {measure: string, window?: string, source?: number, dashboard?: string}} RowsRequest
+ * @typedef {RowList & {timezone: string, sources: string[], source: number, quality: Quality}} RowsAnswer
  * @typedef {{change: Amount, mix: Amount, rate: Amount}} Part
  * @typedef {Part & {groups: {name: string, label: string, value: string | null, value_label: string | null}[],
  *   before: Amount, after: Amount}} Cause
@@ -33,15 +62,17 @@
  * @typedef {{sql: string, params?: unknown[], keys?: (string | number)[]}} Query
  * @typedef {{columns: {name: string, type: string}[], rows: (string | number | boolean | null)[][],
  *   quality: {exact: boolean, as_of: string | null, notes?: string[]}}} Answer
- * @typedef {Record<string, string | number | string[] | null | undefined>} Parameters
+ * @typedef {Record<string, string | number | boolean | string[] | null | undefined>} Parameters
  * @typedef {string | (() => string | Promise<string>)} Token
  */
 
 /**
  * `fresh`: the last answer still holds. `problem`: it may be old from now on, until the next `answer` or `fresh`.
+ * `outline` and `tile` come before a dashboard's first answer, if its parameters have `progressive: true`.
  * @template T
  * @typedef {{answer: (answer: T) => void, fresh?: (asOf: string | null) => void,
- *   problem?: (problem: Problem, isFinal: boolean) => void}} Listener
+ *   problem?: (problem: Problem, isFinal: boolean) => void, outline?: (outline: Outline) => void,
+ *   tile?: (index: number, tile: Tile) => void}} Listener
  */
 
 // Longer than a query's deadline.
@@ -112,6 +143,11 @@ function address(path, parameters) {
   return `${path}?${new URLSearchParams(pairs)}`;
 }
 
+/** @param {string} name @param {Parameters} parameters */
+function dashboardAddress(name, parameters) {
+  return address(`/api/v1/dashboards/${encodeURIComponent(name)}`, parameters);
+}
+
 /** Server-sent events. @param {Response} response @param {() => void} heard called for any bytes */
 async function* eventsOf(response, heard) {
   const reader = /** @type {ReadableStream} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
@@ -160,7 +196,37 @@ export class Client {
 
   /** @param {string} name @param {Parameters} parameters @returns {Promise<Dashboard>} */
   dashboard(name, parameters = {}) {
-    return this.#ask(address(`/api/v1/dashboards/${encodeURIComponent(name)}`, parameters));
+    return this.#ask(dashboardAddress(name, parameters));
+  }
+
+  /** All groups or rows of one tile. @param {string} name @param {number} tile its index @param {Parameters} parameters */
+  tileCsv(name, tile, parameters = {}) {
+    return this.#csv(dashboardAddress(name, { ...parameters, tile }));
+  }
+
+  /** What this token may ask for. @param {Parameters} parameters @returns {Promise<MeasureList>} */
+  listMeasures(parameters = {}) {
+    return this.#ask(address("/api/v1/measures", parameters));
+  }
+
+  /** @param {MeasureRequest} request @returns {Promise<MeasureAnswer>} */
+  measures(request) {
+    return this.#ask("/api/v1/measures", request);
+  }
+
+  /** @param {MeasureRequest} request */
+  measuresCsv(request) {
+    return this.#csv("/api/v1/measures", request);
+  }
+
+  /** The rows behind a figure. @param {RowsRequest} request @returns {Promise<RowsAnswer>} */
+  measureRows(request) {
+    return this.#ask("/api/v1/measures/rows", request);
+  }
+
+  /** @param {RowsRequest} request */
+  measureRowsCsv(request) {
+    return this.#csv("/api/v1/measures/rows", request);
   }
 
   /** @param {Parameters} parameters @returns {Promise<Why>} */
@@ -175,7 +241,12 @@ export class Client {
 
   /** Returns the function that ends it. @param {string} name @param {Parameters} parameters @param {Listener<Dashboard>} listener */
   subscribeDashboard(name, parameters, listener) {
-    return this.#follow(address(`/api/v1/dashboards/${encodeURIComponent(name)}`, parameters), undefined, listener);
+    return this.#follow(dashboardAddress(name, parameters), undefined, listener);
+  }
+
+  /** Returns the function that ends it. @param {MeasureRequest} request @param {Listener<MeasureAnswer>} listener */
+  subscribeMeasures(request, listener) {
+    return this.#follow("/api/v1/measures", request, listener);
   }
 
   /** Requests at the same time share one call of the function. */
@@ -219,13 +290,27 @@ export class Client {
     if (this.#node === node) this.#node = (node + 1) % this.#urls.length;
   }
 
-  /** Tries each node once. @param {string} path @param {object} [body] */
-  async #ask(path, body) {
+  /** @param {string} path @param {object} [body] */
+  #ask(path, body) {
+    return this.#fetch(path, body, {}, async (response) => parse(await response.text()));
+  }
+
+  /** @param {string} path @param {object} [body] */
+  #csv(path, body) {
+    return this.#fetch(path, body, { Accept: "text/csv" }, (response) => response.blob());
+  }
+
+  /**
+   * Tries each node once.
+   * @template T @param {string} path @param {object | undefined} body @param {Record<string, string>} headers
+   * @param {(response: Response) => Promise<T>} read
+   */
+  async #fetch(path, body, headers, read) {
     for (let left = this.#urls.length - 1;; left--) {
       const node = this.#node;
       try {
-        const { response } = await this.#send(path, body, {}, AbortSignal.timeout(TIMEOUT_MS));
-        return parse(await response.text());
+        const { response } = await this.#send(path, body, headers, AbortSignal.timeout(TIMEOUT_MS));
+        return await read(response);
       } catch (error) {
         const problem = asProblem(error);
         if (problem.isPassing) this.#leave(node);
@@ -301,6 +386,10 @@ export class Client {
           tell(() => listener.problem?.(problem, false));
           continue;
         }
+        if (event === "outline") tell(() => listener.outline?.(document));
+        if (event === "tile") tell(() => listener.tile?.(document.index, document.tile));
+        // A connection that breaks after each outline is still failing.
+        if (event === "outline" || event === "tile") continue;
         progress.failures = 0;
         if (event === "answer") progress.lastId = id;
         if (event === "answer") tell(() => listener.answer(document));

@@ -37,6 +37,25 @@ export function patch(parent, children) {
   while (parent.childNodes.length > children.length) parent.lastChild?.remove();
 }
 
+/**
+ * Patches, opens the dialogs that have content, and closes the others. If the focused element goes, the nearest button
+ * takes its place, so that the keyboard does not start again at the top of the page.
+ * @param {Element | ShadowRoot} root @param {Child[]} children
+ */
+export function render(root, children) {
+  const focused = /** @type {Document | ShadowRoot} */ (root.getRootNode()).activeElement;
+  const around = [];
+  for (let it = focused?.parentElement; it && root.contains(it); it = it.parentElement) around.push(it);
+  patch(root, children);
+  const dialogs = [...root.querySelectorAll("dialog")];
+  const closing = dialogs.filter((it) => it.open && !it.firstElementChild);
+  closing.forEach((it) => it.close());
+  for (const it of dialogs) if (!it.open && it.firstElementChild && it.isConnected) it.showModal();
+  if (focused?.isConnected || closing.length) return;
+  const buttons = around.filter((it) => it.isConnected).flatMap((it) => [...it.querySelectorAll("button")]);
+  buttons.find((it) => it.offsetParent)?.focus({ preventScroll: true });
+}
+
 /** @param {string} tag */
 function create(tag) {
   if (tag === "#text") return document.createTextNode("");
@@ -72,6 +91,10 @@ const ICONS = {
   clock: "M8 1.75a6.25 6.25 0 1 0 .01 0M8 4.5V8l2.5 1.5",
   warning: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.01",
   more: "M4 6l4 4 4-4",
+  back: "M10 4l-4 4 4 4",
+  next: "M6 4l4 4-4 4",
+  download: "M8 2.5V10M5 7l3 3 3-3M3 13h10",
+  filter: "M2.5 3.5h11L9.5 8.5V13l-3-1.5v-3z",
   close: "M4 4l8 8M12 4l-8 8",
   table: "M2 3h12v10H2zM2 6.5h12M2 9.75h12M6 3v10",
   sprout: "M8 14V8M8 8C8 5 6 4 3 4c0 3 2 4 5 4M8 7c0-3 2-4.5 5-4.5C13 5.5 11 7 8 7M5 14h6",
@@ -90,6 +113,11 @@ export function spoken(text) {
 /** @param {number} part from 0 to 1 */
 export function percent(part) {
   return `${(100 * part || 0).toFixed(2)}%`;
+}
+
+/** @param {number} part from 0 to 1 */
+export function meter(part) {
+  return h("span.meter", {}, h("i", { class: part > 0 && "some", style: { width: percent(part) } }));
 }
 
 /** @param {string} label @param {[string, string][]} options @param {string} value @param {(value: string) => void} choose */

@@ -1,16 +1,25 @@
 // <holdfast-dashboard>: its attributes say what to show, and one subscription keeps that up to date.
 // An answer stays on the screen only for the token that it was asked with, and says so once it is old.
 
-/** @import {Dashboard, Token} from "./client.js" */
-/** @import {State} from "./layout.js" */
+/** @import {Dashboard, Measure, Outline, ShownFilter, Tile, Token} from "./client.js" */
+/** @import {Filters} from "./filters.js" */
+/** @import {Part, State, TileActions} from "./layout.js" */
 /** @import {Words} from "./locale.js" */
+import { Address, CHOICES } from "./address.js";
+import { titleOf } from "./captions.js";
 import { Client, Problem, tokenFrom } from "./client.js";
-import { patch } from "./dom.js";
+import { render } from "./dom.js";
+import { save } from "./download.js";
+import { asConditions, asJson, asParameters, filterNames, fromJson, toggled, without } from "./filters.js";
 import { CUSTOM, dashboard } from "./layout.js";
 import { Locale, wordsOf } from "./locale.js";
+import { TilePages } from "./pages.js";
+import { windowName } from "./plot.js";
+import { RowsDialog } from "./rows.js";
 
 const WORDS_TIMEOUT_MS = 5000;
 const LIST_RETRY_MS = 10000;
+const FAILURE_SHOWN_MS = 8000;
 
 const sheet = new CSSStyleSheet();
 /** @type {Record<string, Words>} */
@@ -24,9 +33,7 @@ export function define(style, words) {
 }
 
 export class DashboardElement extends HTMLElement {
-  static observedAttributes = "name span from to compare timezone grain key lang words server token-url menu".split(
-    " ",
-  );
+  static observedAttributes = [...CHOICES, ..."timezone key lang words server token-url menu address".split(" ")];
 
   #root = this.attachShadow({ mode: "open" });
   /** @type {Token | undefined} */
@@ -36,8 +43,12 @@ export class DashboardElement extends HTMLElement {
   #locale = new Locale("en", builtIn);
   /** @type {{url: string | null, words: Words}} */
   #own = { url: null, words: {} };
-  /** @type {Dashboard | null} */
+  /** @type {Outline | null} */
   #board = null;
+  /** The last whole answer, while the one to a new choice is awaited. @type {Dashboard | null} */
+  #earlier = null;
+  /** It names its chip until the answer does. @type {ShownFilter | null} */
+  #picked = null;
   /** @type {Problem | null} */
   #problem = null;
   /** @type {number | null} */
@@ -45,9 +56,14 @@ export class DashboardElement extends HTMLElement {
   /** @type {{name: string, title: string}[]} */
   #dashboards = [];
   /** @type {State} */
-  #state = { point: null, tables: [], why: null, isPickingDays: false };
+  #state = { point: null, unfolded: [], why: null, isPickingDays: false, failure: null };
+  #pages = new TilePages(() => this.#set({}), (problem) => this.#tell("page.failed", problem));
+  #rows = new RowsDialog(() => this.#set({}));
+  /** @type {Address | null} */
+  #address = null;
   #isLoading = true;
   #isStarting = false;
+  #isDrawDue = false;
   #turn = new AbortController();
 
   constructor() {
@@ -58,6 +74,21 @@ export class DashboardElement extends HTMLElement {
       this.#token = this.token;
       Reflect.deleteProperty(this, "token");
     }
+  }
+
+  /** For each column the values that count. The attribute has them as JSON. @returns {Filters} */
+  get filters() {
+    return fromJson(this.getAttribute("filters")) ?? {};
+  }
+
+  /** @param {Filters | string | null} filters Some frameworks set a property to the attribute's text. */
+  set filters(filters) {
+    this.#assign({ filters: typeof filters === "string" ? filters : asJson(filters ?? {}) });
+  }
+
+  /** What the viewer can choose, as the attributes have it now. */
+  get choices() {
+    return { ...Object.fromEntries(CHOICES.map((name) => [name, this.getAttribute(name)])), filters: this.filters };
   }
 
   /** A token, or a function that gets one. It takes the place of `token-url`. */
@@ -71,6 +102,12 @@ export class DashboardElement extends HTMLElement {
   }
 
   connectedCallback() {
+    // As with `token`; but a constructor may set no attribute.
+    if (Object.hasOwn(this, "filters")) {
+      const { filters } = this;
+      Reflect.deleteProperty(this, "filters");
+      this.filters = filters;
+    }
     this.#restart();
   }
 
@@ -83,8 +120,18 @@ export class DashboardElement extends HTMLElement {
     if (before === now) return;
     // Another token may be another merchant's.
     if (name === "token-url" || name === "server") [this.#client, this.#dashboards] = [null, []];
-    if (!this.#client || name === "key") [this.#board, this.#asOf] = [null, null];
+    if (!this.#client || name === "key") this.#forget();
+    if (name === "name") this.#pages.clear();
+    if (name === "address") this.#address = null;
     this.#restart();
+  }
+
+  #forget() {
+    this.#board = null;
+    this.#earlier = null;
+    this.#asOf = null;
+    this.#picked = null;
+    this.#pages.clear();
   }
 
   /** Once for all attributes that change together. */
@@ -93,9 +140,28 @@ export class DashboardElement extends HTMLElement {
     if (this.#isStarting) return;
     this.#isStarting = true;
     queueMicrotask(() => {
+      const { signal } = this.#turn = new AbortController();
+      if (this.isConnected) this.#followAddress(signal);
       this.#isStarting = false;
-      if (this.isConnected) this.#start((this.#turn = new AbortController()).signal);
+      if (this.isConnected && !signal.aborted) this.#start(signal);
+      else if (this.isConnected) this.#restart();
     });
+  }
+
+  /** Only if its page asks for it. @param {AbortSignal} signal */
+  #followAddress(signal) {
+    const prefix = this.getAttribute("address");
+    if (prefix === null) return;
+    const address = this.#address ??= new Address(prefix, this);
+    this.#assign(address.news() ?? {});
+    const onpopstate = () => {
+      const news = address.news();
+      if (!news) return;
+      this.#state.isPickingDays = false;
+      this.#assign(news);
+      this.#announce();
+    };
+    addEventListener("popstate", onpopstate, { signal });
   }
 
   /** @param {AbortSignal} signal */
@@ -103,8 +169,16 @@ export class DashboardElement extends HTMLElement {
     const [tokenUrl, url] = [this.getAttribute("token-url"), this.getAttribute("server")?.match(/\S+/g) ?? []];
     const client = this.#client ??= new Client({ url, token: this.#token ?? (tokenUrl ? tokenFrom(tokenUrl) : "") });
     [this.#isLoading, this.#problem, this.#state.why] = [true, null, null];
+    if (!this.#board?.tiles.some((it) => "pending" in it)) {
+      this.#earlier = /** @type {Dashboard | null} */ (this.#board);
+    }
+    this.#pages.rewind();
+    this.#rows.close();
     this.#useWords(signal);
     this.#draw();
+    if (!fromJson(this.getAttribute("filters"))) {
+      return this.#fail(new Problem(400, { detail: 'the attribute filters is JSON such as {"channel": ["app"]}' }));
+    }
     let name = this.getAttribute("name");
     if (!name || this.hasAttribute("menu")) {
       const listed = client.dashboards({ lang: this.#locale.tag });
@@ -130,30 +204,51 @@ export class DashboardElement extends HTMLElement {
     return null;
   }
 
-  /** @param {Client} client @param {string} name @param {AbortSignal} signal */
-  #subscribe(client, name, signal) {
+  /** @param {Client} client @param {string} name @param {AbortSignal} signal @param {true | null} progressive */
+  #subscribe(client, name, signal, progressive = true) {
     const parameters = { ...this.#parameters(), grain: this.getAttribute("grain") };
-    const end = client.subscribeDashboard(name, parameters, {
+    const refreshPages = () => this.#pages.refresh((page) => client.dashboard(name, { ...parameters, ...page }));
+    const end = client.subscribeDashboard(name, { ...parameters, progressive }, {
+      // After a lost connection, the whole answer on the screen is better than parts of a new one.
+      outline: (outline) => {
+        if (!this.#isLoading) return;
+        this.#board = outline;
+        this.#problem = null;
+        refreshPages();
+        this.#draw();
+      },
+      tile: (index, tile) => {
+        if (!this.#isLoading || !this.#board || this.#board === this.#earlier) return;
+        this.#board.tiles[index] = tile;
+        this.#set({});
+      },
       answer: (board) => {
         if (!this.#isLoading) board.tiles = this.#withoutFailures(board);
-        const times = board.tiles.map((it) => Date.parse(it.quality.as_of ?? "")).filter((it) => it > 0);
+        const times = board.tiles.map((it) => Date.parse(it.quality?.as_of ?? "")).filter((it) => it > 0);
         [this.#board, this.#asOf] = [board, times.length ? Math.min(...times) : null];
-        [this.#isLoading, this.#problem] = [false, null];
+        [this.#isLoading, this.#problem, this.#earlier] = [false, null, null];
+        refreshPages();
         this.#draw();
       },
       fresh: (asOf) => {
         if (asOf) this.#asOf = Date.parse(asOf);
         this.#problem = null;
+        refreshPages();
         this.#draw();
       },
-      problem: (problem) => this.#fail(problem),
+      problem: (problem) => {
+        // During an upgrade, a node of the release before may answer.
+        const isUnknown = progressive && problem.status === 400 && problem.message.includes("progressive");
+        if (isUnknown) this.#subscribe(client, name, signal, null);
+        else this.#fail(problem);
+      },
     });
     signal.addEventListener("abort", end);
   }
 
   /** A tile that fails in a live update keeps its last numbers, as delayed ones. @param {Dashboard} board */
   #withoutFailures(board) {
-    const [old, asOf] = [this.#board, this.#asOf];
+    const [old, asOf] = [/** @type {Dashboard | null} */ (this.#board), this.#asOf];
     /** @param {Dashboard} it */
     const outline = (it) =>
       JSON.stringify([
@@ -178,6 +273,8 @@ export class DashboardElement extends HTMLElement {
     return {
       ...from || to ? { from, to } : { span: given("span") },
       compare: given("compare"),
+      currency: given("currency"),
+      filter: asParameters(this.filters),
       timezone: given("timezone"),
       key: given("key"),
       lang: this.#locale.tag,
@@ -192,7 +289,7 @@ export class DashboardElement extends HTMLElement {
       if (this.dispatchEvent(event)) console.warn(`holdfast: ${problem.message}`);
     }
     // It answers another choice than the one that the controls show.
-    if (this.#isLoading) [this.#board, this.#asOf] = [null, null];
+    if (this.#isLoading) this.#forget();
     this.#problem = problem;
     this.#draw();
   }
@@ -221,48 +318,132 @@ export class DashboardElement extends HTMLElement {
   /** @param {Partial<State>} changes */
   #set(changes) {
     Object.assign(this.#state, changes);
+    if (this.#isDrawDue) return;
+    this.#isDrawDue = true;
     // Removing a focused element fires `blur` in the middle of a patch.
-    queueMicrotask(() => this.#draw());
+    queueMicrotask(() => {
+      this.#isDrawDue = false;
+      this.#draw();
+    });
+  }
+
+  /** For a moment, that a click has failed. @param {string} failure the key of its words @param {Problem} problem */
+  #tell(failure, problem) {
+    console.warn(`holdfast: ${problem.message}`);
+    this.#set({ failure });
+    setTimeout(() => this.#state.failure === failure && this.#set({ failure: null }), FAILURE_SHOWN_MS);
   }
 
   /** @param {Record<string, string | null>} attributes */
-  #choose(attributes) {
+  #assign(attributes) {
     for (const [name, value] of Object.entries(attributes)) {
       if (value === null) this.removeAttribute(name);
       else this.setAttribute(name, value);
     }
-    this.dispatchEvent(new Event("change", { bubbles: true }));
   }
 
-  /** @param {string} measure @param {string | null} currency */
-  async #explain(measure, currency) {
-    if (!this.#client || !this.#board || this.#isLoading) return;
-    const why = { measure, currency };
+  /** @param {Record<string, string | null>} attributes */
+  #choose(attributes) {
+    this.#assign(attributes);
+    this.#address?.push();
+    this.#announce();
+  }
+
+  #announce() {
+    this.dispatchEvent(new CustomEvent("change", { bubbles: true, detail: this.choices }));
+  }
+
+  #labels() {
+    return [...this.#board?.filters ?? [], ...this.#picked ? [this.#picked] : []];
+  }
+
+  /** @param {Outline} board @param {Tile} tile @param {number} index @returns {TileActions} */
+  #actionsOf(board, tile, index) {
+    // An earlier tile's numbers do not answer the choice that the attributes hold.
+    const client = board === this.#earlier ? null : this.#client;
+    return {
+      pick: (column, group) => {
+        this.#picked = { ...column, values: [group] };
+        this.#choose({ filters: asJson(toggled(this.filters, column.name, group.value)) });
+      },
+      turn: (to) => this.#pages.turn(index, to),
+      open: (measure, part) => client && this.#openRows(client, board, tile, measure, part),
+      explain: (measure, currency) => client && this.#explain(client, board, tile, { measure, currency }),
+      download: () => client && this.#download(client, board, tile, index),
+    };
+  }
+
+  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {{measure: string, currency: string | null}} asked */
+  async #explain(client, board, tile, asked) {
+    const filters = without(this.filters, tile.unfiltered ?? []);
+    const why = { ...asked, about: filterNames(this.#locale, filters, this.#labels()) };
     this.#set({ why });
-    const asked = this.#client.why({ ...this.#parameters(), dashboard: this.#board.name, measure, currency });
-    const outcome = await asked.then((answer) => ({ answer }), (problem) => {
+    const { currency, ...parameters } = this.#parameters();
+    const outcome = await client.why({
+      ...{ ...parameters, ...asked, dashboard: board.name, filter: asParameters(filters), to_currency: currency },
+      ...tile.span && { span: null, from: tile.span.from, to: tile.span.to },
+      ...tile.span?.previous &&
+        { compare: null, previous_from: tile.span.previous.from, previous_to: tile.span.previous.to },
+    }).then((answer) => ({ answer }), (problem) => {
       console.warn(`holdfast: ${problem.message}`);
       return { problem };
     });
     if (this.#state.why === why) this.#set({ why: { ...why, ...outcome } });
   }
 
+  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {Measure} measure @param {Part} part */
+  #openRows(client, board, tile, measure, { group, window } = {}) {
+    const locale = this.#locale;
+    const { timezone, key, lang } = this.#parameters();
+    const period = { ...board, ...tile.span };
+    const { from = period.from, to = period.to } = window ?? {};
+    const own = group && { [group.name]: group.values.map((it) => it.value) };
+    const filters = { ...without(this.filters, tile.unfiltered ?? []), ...own };
+    const request = {
+      ...{ dashboard: board.name, measure: measure.name, filters: asConditions(filters), from, to, ...window, lang },
+      ...{ timezone: timezone ?? undefined, keys: key ? [key] : undefined },
+    };
+    const days = measure.level
+      ? locale.levelTime({ ...period, to, in_progress: to >= board.today })
+      : locale.days(from, to);
+    const when = window?.window ? windowName({ locale, board: period }, window.window) : days;
+    const about = [when, ...filterNames(locale, filters, [...group ? [group] : [], ...this.#labels()])];
+    // A request for rows names no currency.
+    if ("sets" in tile && tile.sets.length > 1) about.push(locale.say("behind.currencies"));
+    this.#rows.open(client, request, { title: measure.label, about });
+  }
+
+  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {number} index */
+  async #download(client, board, tile, index) {
+    const parameters = { ...this.#parameters(), grain: this.getAttribute("grain"), order: this.#pages.orderOf(index) };
+    const { from, to } = { ...board, ...tile.span };
+    const values = Object.values(without(this.filters, tile.unfiltered ?? [])).flat().map((it) => it ?? "");
+    const name = [titleOf({ locale: this.#locale, board }, tile), ...values, from, to];
+    await client.tileCsv(board.name, index, parameters).then(
+      (blob) => save(blob, name, tile.quality.exact),
+      (problem) => this.#tell("csv.failed", problem),
+    );
+  }
+
   #draw() {
     const { from, span, compare } = { from: null, span: null, ...this.#parameters() };
+    const { unfolded } = this.#state;
     const tree = dashboard({
-      ...{ locale: this.#locale, board: this.#board, state: this.#state, dashboards: this.#dashboards },
+      ...{ locale: this.#locale, board: this.#board, earlier: this.#earlier, state: this.#state },
       ...{ asOf: this.#asOf, problem: this.#problem, isOld: this.#problem !== null, isLoading: this.#isLoading },
+      ...{ dashboards: this.#dashboards, pages: this.#pages, rows: this.#rows },
       span: from ? CUSTOM : span ?? "30d",
       compare: compare ?? "previous",
+      filters: this.filters,
+      labels: this.#labels(),
       set: (changes) => this.#set(changes),
       choose: (attributes) => this.#choose(attributes),
-      explain: (measure, currency) => this.#explain(measure, currency),
+      unfold: (id) =>
+        this.#set({ unfolded: unfolded.includes(id) ? unfolded.filter((it) => it !== id) : [...unfolded, id] }),
+      actionsOf: (board, tile, index) => this.#actionsOf(board, tile, index),
     });
     // Without a language of its own, it runs in the direction of its page.
     if (this.lang && !this.dir) tree.attributes.dir = this.#locale.direction;
-    patch(this.#root, [tree]);
-    const dialog = this.#root.querySelector("dialog");
-    if (this.#state.why && dialog?.open === false && this.isConnected) dialog.showModal();
-    if (!this.#state.why && dialog?.open) dialog.close();
+    render(this.#root, [tree]);
   }
 }

@@ -1,7 +1,7 @@
 // A language's words, and its ways to write numbers, money and times.
 // Days and windows come as the cluster's clocks show them, so they are formatted as if in UTC. Instants need the zone.
 
-/** @import {Amount, Measure, Span} from "./client.js" */
+/** @import {Amount, Measure, Period, Span} from "./client.js" */
 /** A text, or one for each plural category. @typedef {Record<string, string | Record<string, string>>} Words */
 /** @typedef {Pick<Measure, "format" | "digits" | "unit">} Format */
 
@@ -10,6 +10,11 @@ export const DAY_MS = 86400000;
 /** @param {string} local a month, a day, or a day with a time */
 export function clockOf(local) {
   return Date.parse(`${local}${"0000-01-01T00:00".slice(local.length)}Z`);
+}
+
+/** @param {number} clock */
+export function dayOf(clock) {
+  return new Date(clock).toISOString().slice(0, 10);
 }
 
 /** Keeps a label in another direction from reordering the sentence around it. @param {string} text */
@@ -68,6 +73,11 @@ export class Locale {
   /** A label after a sentence's first word. English has no capital there, unless the label has more. @param {string} label */
   within(label) {
     return isolated(/^en\b/.test(this.tag) && /^[A-Z][a-z ]+$/.test(label) ? label.toLowerCase() : label);
+  }
+
+  /** @param {string[]} names @param {Intl.ListFormatType} type */
+  list(names, type = "conjunction") {
+    return new Intl.ListFormat(this.tag, { type }).format(names);
   }
 
   /** @param {Intl.NumberFormatOptions} options */
@@ -146,9 +156,14 @@ export class Locale {
     return `${format.format(clockOf(from))}–${this.date(to, { year, month: "short", day: "numeric" })}`;
   }
 
+  /** When a level is taken: a stock is no total of its span. @param {Period} period */
+  levelTime({ to, today, in_progress }) {
+    return in_progress ? this.say("level.now") : this.say("level.end", { day: this.moment(`${to}T00:00`, today) });
+  }
+
   /** The part of a span that is compared. @param {Span} span */
   compared({ from, to, until }) {
-    const lastDay = until && new Date(clockOf(until) - 1).toISOString().slice(0, 10);
+    const lastDay = until && dayOf(clockOf(until) - 1);
     if (!until || !lastDay || lastDay < from) return this.days(from, to);
     const [days, time] = [this.days(from, lastDay), this.date(until, { hour: "numeric", minute: "2-digit" })];
     return until.endsWith("T00:00") ? days : this.say("span.until", { days, time });

@@ -1,13 +1,13 @@
 // An answer's quality in a seller's words: which sales are in doubt, never which part of the cluster is.
 
-/** @import {Quality, Spans} from "./client.js" */
-/** @import {View} from "./layout.js" */
+/** @import {Period, Quality} from "./client.js" */
+/** @import {Scene} from "./layout.js" */
 import { h, icon, spoken } from "./dom.js";
 import { clockOf, DAY_MS } from "./locale.js";
 
 /** By the cluster's clocks; null is an open end. @typedef {{kind: string, from: string | null, to: string | null}} LocalDoubt */
 
-/** @param {View} view @param {Quality} quality @returns {LocalDoubt[]} */
+/** @param {Scene} view @param {Quality} quality @returns {LocalDoubt[]} */
 export function doubtsOf({ locale, board }, { exact, doubts }) {
   if (!exact && !doubts.length) return [{ kind: "missing", from: null, to: null }];
   // An end is excluded, so one within a minute is rounded up.
@@ -23,15 +23,17 @@ export function within(doubts, start, end) {
 
 /**
  * The doubts about the span, and those about the previous one. A doubt outside both concerns all: cohorts reach further.
- * @param {View} view @param {Quality} quality @param {Spans} spans
+ * @param {Scene} view @param {Quality} quality @param {Pick<Period, "from" | "to" | "previous">} spans
  */
 export function doubtsBySpan(view, quality, spans = view.board) {
   const all = doubtsOf(view, quality);
-  const [own, previous] = [spans, spans.previous].map((it) => within(all, clockOf(it.from), clockOf(it.to) + DAY_MS));
+  const [own, previous] = [spans, spans.previous].map((it) =>
+    it ? within(all, clockOf(it.from), clockOf(it.to) + DAY_MS) : []
+  );
   return { now: all.filter((it) => own.includes(it) || !previous.includes(it)), previous };
 }
 
-/** One sentence for each kind, from its earliest doubt to its latest. @param {View} view @param {LocalDoubt[]} doubts */
+/** One sentence for each kind, from its earliest doubt to its latest. @param {Scene} view @param {LocalDoubt[]} doubts */
 export function sentences({ locale, board }, doubts) {
   return [...new Set(doubts.map((it) => it.kind))].map((kind) => {
     const own = doubts.filter((it) => it.kind === kind);
@@ -45,7 +47,7 @@ export function sentences({ locale, board }, doubts) {
   });
 }
 
-/** @param {View} view @param {Quality[]} qualities */
+/** @param {Scene} view @param {Quality[]} qualities */
 export function delaySentence({ locale, board }, qualities) {
   const times = qualities.filter((it) => it.delayed).map((it) => Date.parse(it.as_of ?? ""));
   if (!times.length) return null;
@@ -54,7 +56,7 @@ export function delaySentence({ locale, board }, qualities) {
   return locale.say("delayed.since", { time: locale.moment(locale.local(since, board.timezone), board.today, false) });
 }
 
-/** A tile's own verdict: a faint tick when all is well. @param {View} view @param {Quality} quality @param {LocalDoubt[]} doubts */
+/** A tile's own verdict: a faint tick when all is well. @param {Scene} view @param {Quality} quality @param {LocalDoubt[]} doubts */
 export function badge(view, quality, doubts) {
   const say = (/** @type {string} */ key) => view.locale.say(key);
   if (doubts.length) {

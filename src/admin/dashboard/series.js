@@ -1,49 +1,38 @@
 // A time series as a chart, or as a table. Lengths are percentages, so nothing is measured and any width fits.
-// A window in doubt without a value is unknown: the line passes over it, dotted, and never drops to zero.
+// The line passes over an unknown window, dotted, and never drops to zero. Measures of different units never share an axis.
 
-/** @import {Amount, Measure, Series} from "./client.js" */
-/** @import {View} from "./layout.js" */
+/** @import {Amount, Column, Measure, Value} from "./client.js" */
+/** @import {Filters} from "./filters.js" */
+/** @import {Scene} from "./layout.js" */
+/** @import {Plot, PlotLine, Point} from "./plot.js" */
 import { h, percent, spoken, table } from "./dom.js";
-import { clockOf, DAY_MS } from "./locale.js";
-import { doubtsOf, within } from "./quality.js";
+import { openButton } from "./figures.js";
+import { pickButton, valuesOf } from "./filters.js";
+import { isWithinDays, windowName, windowOf } from "./plot.js";
+
+export { plotOf, plotsOfAnswer } from "./plot.js";
 
 /**
- * @typedef {{time: string, value: Amount, state: "whole" | "running" | "incomplete" | "delayed" | "future"}} Point
- * @typedef {{points: Point[], previous: Point[], measure: Measure, currency: string | null}} Plot
+ * `open` shows a window's rows, if its measure has any. `pick` filters by a line's group; `filters` are the chosen ones.
+ * @typedef {{id: string, index: number} | null} ChosenPoint
+ * @typedef {Scene & {state: {point: ChosenPoint}, set: (changes: {point: ChosenPoint}) => void}} ChartScene
+ * @typedef {{open?: (window: ReturnType<typeof windowOf>, line: PlotLine) => void,
+ *   pick?: (column: Column, group: Value) => void, filters?: Filters}} SeriesActions
  */
 
 const MOST_LABELS = 7;
 const FEW_POINTS = 14;
-/** @type {Record<string, number>} */
-const GRAIN_MS = { hour: DAY_MS / 24, day: DAY_MS, week: 7 * DAY_MS, month: 31 * DAY_MS };
+// As many as dashboard.css has.
+export const COLOURS = 8;
 
-/** @param {View} view @param {Series} tile @param {Series["sets"][0]} set @returns {Plot} */
-export function plotOf(view, tile, set) {
-  const { board, locale } = view;
-  const doubts = doubtsOf(view, tile.quality);
-  const asOf = tile.quality.as_of ? clockOf(locale.local(tile.quality.as_of, board.timezone)) : null;
-  // The viewer's clock may be wrong, but not about the day.
-  const today = clockOf(board.today);
-  const own = asOf !== null && !tile.quality.delayed ? asOf : clockOf(locale.local(Date.now(), board.timezone));
-  const now = Math.min(
-    Math.max(own, view.asOf ? clockOf(locale.local(view.asOf, board.timezone)) : 0, today),
-    today + DAY_MS - 1,
-  );
-  /** @param {string[]} times @param {Amount[]} values @param {string} lastDay @returns {Point[]} */
-  const pointsOf = (times, values, lastDay) =>
-    times.map((time, index) => {
-      const [start, value] = [clockOf(time), values[index] ?? null];
-      const next = times[index + 1] ? clockOf(times[index + 1]) : start + GRAIN_MS[board.grain];
-      const end = Math.min(next, clockOf(lastDay) + DAY_MS);
-      if (start > now && !Number(value)) return { time, value: null, state: "future" };
-      const isDelayed = tile.quality.delayed && end > (asOf ?? today);
-      const doubt = within(doubts, start, end).length ? "incomplete" : isDelayed ? "delayed" : null;
-      if (doubt) return { time, value: Number(value) ? value : null, state: doubt };
-      return { time, value, state: end > now ? "running" : "whole" };
-    });
-  const points = pointsOf(tile.times, set.values, board.to);
-  const previous = pointsOf(tile.previous_times, set.previous, board.previous.to).slice(0, points.length);
-  return { points, previous, measure: board.measures[tile.measure], currency: set.currency };
+/** @param {PlotLine} line */
+function colourOf({ group, place }) {
+  return group?.rest ? "colour-rest" : `colour-${place % COLOURS} ${place < COLOURS ? "" : "again"}`;
+}
+
+/** The plot's measure as a whole. @param {Plot} plot @returns {PlotLine} */
+function wholeOf({ measure, points }) {
+  return { name: measure.label, measure, points, group: null, place: 0 };
 }
 
 /** Round steps that include zero. @param {number[]} values @param {boolean} isWhole */
@@ -56,22 +45,17 @@ function ticksOf(values, isWhole) {
   return Array.from({ length: Math.max(Math.ceil(high / step) - first, 1) + 1 }, (_, index) => (first + index) * step);
 }
 
-/** @param {View} view @param {string} time */
-function windowName({ locale, board }, time) {
-  if (board.grain === "week") return locale.say("series.week", { day: locale.date(time) });
-  if (board.grain === "month") return locale.date(time, { year: "numeric", month: "long" });
-  const day = /** @type {const} */ ({ weekday: "short", month: "short", day: "numeric" });
-  return locale.date(time, board.grain === "hour" ? { ...day, hour: "numeric", minute: "2-digit" } : day);
-}
-
-/** @param {View} view @param {Point[]} points */
-function timeAxis({ locale, board }, points) {
-  const isInHours = board.grain === "hour" && board.from === board.to;
+/** @param {Scene} scene @param {Point[]} points */
+function timeAxis(scene, points) {
+  const { locale, board } = scene;
+  const isInMinutes = board.grain === "minute";
+  const isInHours = isInMinutes || (board.grain === "hour" && board.from === board.to);
   const least = Math.ceil(points.length / MOST_LABELS);
-  const every = board.grain === "hour" && !isInHours ? 24 * Math.ceil(least / 24) : least;
+  const step = isInMinutes && least > 30 ? 60 : isWithinDays(scene) && !isInHours ? 24 : 1;
+  const every = step * Math.ceil(least / step);
   /** @type {Intl.DateTimeFormatOptions} */
   const options = isInHours
-    ? { hour: "numeric" }
+    ? { hour: "numeric", minute: isInMinutes ? "2-digit" : undefined }
     : { month: "short", ...board.grain === "month" ? { year: "numeric" } : { day: "numeric" } };
   const labels = points.flatMap(({ time }, index) => {
     const at = (index + 0.5) / points.length;
@@ -80,13 +64,12 @@ function timeAxis({ locale, board }, points) {
   return h("div.times", { "aria-hidden": true }, ...labels);
 }
 
-/** @param {View} view @param {Plot} plot @param {Point} point */
+/** @param {Scene} scene @param {{measure: Measure, currency: string | null}} format @param {Point} point */
 function valueWords({ locale }, { measure, currency }, { value, state }) {
   const amount = locale.amount(value, measure, currency);
   if (state === "whole" || state === "future") return amount;
-  return value === null && state !== "running"
-    ? locale.say("series.unknown")
-    : locale.say(`value.${state}`, { amount });
+  if (value === null) return state === "running" ? amount : locale.say("series.unknown");
+  return locale.say(state === "running" && measure.level ? "value.now" : `value.${state}`, { amount });
 }
 
 /** @param {Point[]} points @param {(value: Amount) => number} height */
@@ -130,33 +113,42 @@ function bars({ points, previous }, height, hasPrevious) {
 }
 
 /** @param {Plot} plot @param {(value: Amount) => number} height @param {boolean} hasPrevious */
-function lines({ points, previous }, height, hasPrevious) {
-  const own = paths(points, height);
-  const padded = points.map((it, index) => previous[index] ?? { ...it, value: null });
+function curves({ points, previous, lines }, height, hasPrevious) {
   const box = { viewBox: "0 0 100 100", preserveAspectRatio: "none" };
+  /** @param {Point[]} own @param {string} [colour] */
+  const stroke = (own, colour) => {
+    const { solid, dotted } = paths(own, height);
+    return [h("path.own", { class: colour, d: solid }), h("path.own.dotted", { class: colour, d: dotted })];
+  };
+  if (lines.length) {
+    return h(
+      "div.lines",
+      {},
+      null,
+      h("svg", box, ...lines.toReversed().flatMap((it) => stroke(it.points, colourOf(it)))),
+    );
+  }
+  const padded = points.map((it, index) => previous[index] ?? { ...it, value: null });
   return h(
     "div.lines",
     {},
-    h("svg.area", box, h("path", { d: own.area })),
-    h(
-      "svg",
-      box,
-      hasPrevious && h("path.previous", { d: paths(padded, height).whole }),
-      h("path.own", { d: own.solid }),
-      h("path.own.dotted", { d: own.dotted }),
-    ),
+    h("svg.area", box, h("path", { d: paths(points, height).area })),
+    h("svg", box, hasPrevious && h("path.previous", { d: paths(padded, height).whole }), ...stroke(points)),
   );
 }
 
-/** Pointer and keys choose a window. To a screen reader it is a slider. @param {View} view @param {string} id @param {Plot} plot */
-function controls(view, id, { points }) {
+/**
+ * Pointer and keys choose a window. To a screen reader it is a slider.
+ * @param {ChartScene} scene @param {string} id @param {Plot} plot @param {((index: number) => void) | null} open
+ */
+function controls(scene, id, { points }, open) {
   const last = Math.max(points.findLastIndex((it) => it.state !== "future"), 0);
-  const chosen = view.state.point?.id === id ? Math.min(view.state.point.index, last) : null;
+  const chosen = scene.state.point?.id === id ? Math.min(scene.state.point.index, last) : null;
   const choose = (/** @type {number} */ wanted) => {
     const index = Math.max(0, Math.min(wanted, last));
-    if (index !== chosen) view.set({ point: { id, index } });
+    if (index !== chosen) scene.set({ point: { id, index } });
   };
-  const leave = () => view.set({ point: null });
+  const leave = () => scene.set({ point: null });
   const follow = (/** @type {PointerEvent & {currentTarget: Element}} */ { clientX, currentTarget }) => {
     const { left, width } = currentTarget.getBoundingClientRect();
     choose(Math.floor((clientX - left) / width * points.length));
@@ -165,108 +157,168 @@ function controls(view, id, { points }) {
     const at = chosen ?? last;
     const to = { ArrowLeft: at - 1, ArrowDown: at - 1, ArrowRight: at + 1, ArrowUp: at + 1, Home: 0, End: last };
     if (event.key === "Escape") leave();
-    if (!Object.hasOwn(to, event.key)) return;
+    if (event.key !== "Enter" && !Object.hasOwn(to, event.key)) return;
     event.preventDefault();
-    choose(Reflect.get(to, event.key));
+    if (event.key === "Enter") open?.(at);
+    else choose(Reflect.get(to, event.key));
   };
   const attributes = {
     ...{ role: "slider", tabindex: 0, "aria-valuemin": 0, "aria-valuemax": last, "aria-valuenow": chosen ?? last },
     ...{ onkeydown, onpointermove: follow, onpointerdown: follow, onfocus: () => choose(chosen ?? last) },
     onblur: leave,
     onpointerleave: (/** @type {PointerEvent} */ event) => event.pointerType === "mouse" && leave(),
+    // A finger has no other way to read a value. It opens rows from the chart's table.
+    onclick: (/** @type {PointerEvent} */ event) => {
+      if (event.pointerType !== "touch") open?.(chosen ?? last);
+    },
   };
   return { chosen, last, attributes };
 }
 
-/** @param {View} view @param {Plot} plot @param {number} index @param {boolean} hasPrevious */
-function tip(view, plot, index, hasPrevious) {
-  const line = (/** @type {Point | undefined} */ point, /** @type {string} */ kind) =>
-    point &&
-    h(
-      "p",
-      {},
-      h("i.key", { class: kind }),
-      h("bdi", {}, windowName(view, point.time)),
-      h("b", { dir: "auto" }, valueWords(view, plot, point)),
-    );
+/** @param {Scene} scene @param {Plot} plot @param {number} index @param {{hasPrevious: boolean, opens: boolean}} parts */
+function tip(scene, plot, index, { hasPrevious, opens }) {
+  /** @param {string} kind @param {string} name @param {string} words */
+  const entry = (kind, name, words) =>
+    h("p", {}, h("i.key", { class: kind }), h("bdi", {}, name), h("b", { dir: "auto" }, words));
+  const ofSpan = (/** @type {Point | undefined} */ point, /** @type {string} */ kind) =>
+    point && entry(kind, windowName(scene, point.time), valueWords(scene, plot, point));
+  const entries = plot.lines.length
+    ? [
+      h("p.quiet", {}, windowName(scene, plot.points[index].time)),
+      ...plot.lines.map((it) => entry(colourOf(it), it.name, valueWords(scene, { ...plot, ...it }, it.points[index]))),
+    ]
+    : [ofSpan(plot.points[index], "own"), hasPrevious && ofSpan(plot.previous[index], "previous")];
   const at = (index + 0.5) / plot.points.length;
-  const style = { left: percent(at), translate: percent(-at) };
+  // A tall one stands beside its window, so that it does not hide the lines there.
+  const translate = plot.lines.length ? (at < 0.5 ? "0.8em" : "calc(-100% - 0.8em)") : percent(-at);
+  const hint = opens && h("p.quiet.hint", {}, scene.locale.say("series.open"));
   return h(
     "div.tip",
-    { style },
-    line(plot.points[index], "own"),
-    hasPrevious && line(plot.previous[index], "previous"),
+    { class: plot.lines.length && "tall", style: { left: percent(at), translate } },
+    ...entries,
+    hint,
   );
 }
 
-/** @param {View} view @param {string} id @param {string} title @param {Plot} plot */
-export function chart(view, id, title, plot) {
-  const { locale, board } = view;
-  const { points, previous, measure, currency } = plot;
-  const values = [...points, ...previous].map((it) => Number(it.value));
-  const ticks = ticksOf(values, measure.format !== "percent" && values.every(Number.isInteger));
-  const [low, high] = [ticks[0], ticks[ticks.length - 1]];
-  const height = (/** @type {Amount | number} */ value) => (Number(value) - low) / (high - low);
-  const whole = points.filter((it) => it.state === "whole");
-  const counted = points.filter((it) => Number(it.value)).length;
-  const isSparse = points.length <= FEW_POINTS || counted < 3 ||
-    whole.filter((it) => !Number(it.value)).length > 0.25 * whole.length;
-  const hasPrevious = previous.some((it) => Number(it.value));
-  const { chosen, last, attributes } = controls(view, id, plot);
-  const marked = points[chosen ?? last];
-  const left = percent(((chosen ?? last) + 0.5) / points.length);
-  /** @type {Intl.NumberFormatOptions} */
-  const short = { notation: "compact", maximumSignificantDigits: 3 };
-  const labels = ticks.map((it) =>
-    h(
-      "bdi",
-      {},
-      locale.amount(String(it), { ...measure, unit: null }, currency, short),
-    )
-  );
-  // The running window's value changes with each sale, and would be read aloud each time.
-  const said = marked.state === "running" ? locale.say("series.running") : valueWords(view, plot, marked);
-  const area = h(
-    "div.plot",
-    { ...attributes, "aria-label": title, "aria-valuetext": `${windowName(view, marked.time)}: ${said}` },
-    h("div.grid", {}, ...ticks.map((it) => h("i", { class: it === 0 && "zero" }))),
-    h("div", {}, ...bands(points)),
-    chosen !== null && h("i.cursor", { style: { left } }),
-    isSparse ? bars(plot, height, hasPrevious) : lines(plot, height, hasPrevious),
-    !isSparse && marked.value !== null &&
-      h("i.dot", { class: marked.state, style: { left, bottom: percent(height(marked.value)) } }),
-    chosen !== null && tip(view, plot, chosen, hasPrevious),
-  );
+/** @param {Scene} scene @param {Plot} plot @param {{hasPrevious: boolean, isSparse: boolean}} drawn @param {SeriesActions} actions */
+function legend({ locale, board }, plot, { hasPrevious, isSparse }, { pick, filters = {} }) {
+  const { points, lines, by } = plot;
   const has = (/** @type {string} */ state) => points.some((it) => it.state === state);
   const key = (/** @type {string} */ kind, /** @type {string} */ words) =>
     h("li", {}, h("i.key", { class: kind }), h("bdi", {}, words));
-  const legend = h(
+  const ofLines = lines.map((line) => {
+    const { group } = line;
+    if (!pick || !by || !group || group.rest) return key(colourOf(line), line.name);
+    const button = pickButton(locale, group, valuesOf(filters, by.name).includes(group.value), () => pick(by, group));
+    return h("li", {}, h("i.key", { class: colourOf(line) }), button);
+  });
+  return h(
     "ul.legend",
     { class: isSparse && "of-bars" },
-    key("own", locale.days(board.from, board.to)),
-    hasPrevious && key("previous", locale.days(board.previous.from, board.previous.to)),
+    ...lines.length ? ofLines : [key("own", locale.days(board.from, board.to))],
+    hasPrevious && board.previous && key("previous", locale.days(board.previous.from, board.previous.to)),
     points.some((it) => it.state === "running" && (!isSparse || Number(it.value))) &&
-      key("running", locale.say("series.running")),
+      key(lines.length ? "running colour-rest" : "running", locale.say("series.running")),
     (has("incomplete") || has("delayed")) &&
       key("band", locale.say(has("incomplete") ? "quality.incomplete" : "quality.delayed")),
+    plot.isUnlike && h("li.unlike", {}, locale.say(`series.unlike.${board.grain}`)),
   );
-  const axis = h("div.ticks", { "aria-hidden": true }, ...labels);
-  return h("div.series", {}, h("div.chart", { dir: "ltr" }, axis, area, timeAxis(view, points)), legend);
 }
 
-/** @param {View} view @param {string} title @param {Plot} plot */
-export function seriesTable(view, title, plot) {
-  const { locale, board } = view;
+/** Bars suit few windows, or many empty ones. @param {Plot} plot */
+function needsBars({ points, lines }) {
+  const whole = points.filter((it) => it.state === "whole");
+  const isMostlyEmpty = whole.filter((it) => !Number(it.value)).length > 0.25 * whole.length;
+  const counted = points.filter((it) => Number(it.value)).length;
+  return !lines.length && (points.length <= FEW_POINTS || counted < 3 || isMostlyEmpty);
+}
+
+/** @param {ChartScene} scene @param {string} id @param {string} title @param {Plot} plot @param {SeriesActions} actions */
+export function chart(scene, id, title, plot, actions = {}) {
+  const byUnit = [...Map.groupBy(plot.lines, ({ measure }) => `${measure.format} ${measure.unit}`).values()];
+  const plots = byUnit.length ? byUnit.map((lines) => ({ ...plot, lines, measure: lines[0].measure })) : [plot];
+  const charts = plots.map((own, index) => {
+    const name = plots.length > 1 ? own.lines.map((it) => it.name).join(", ") : title;
+    return chartOfOneUnit(scene, `${id}-${index}`, name, own, actions);
+  });
+  return h("div.series", { class: plots.length > 1 && "stacked" }, ...charts.flat());
+}
+
+/** @param {ChartScene} scene @param {string} id @param {string} title @param {Plot} plot @param {SeriesActions} actions */
+function chartOfOneUnit(scene, id, title, plot, actions) {
+  const { locale } = scene;
+  const { points, previous, measure, currency } = plot;
+  const drawn = plot.lines.length ? plot.lines : [wholeOf(plot)];
+  const values = [...drawn.flatMap((it) => it.points), ...previous].map((it) => Number(it.value));
+  const ticks = ticksOf(values, measure.format !== "percent" && values.every(Number.isInteger));
+  const [low, high] = [ticks[0], ticks[ticks.length - 1]];
+  const height = (/** @type {Amount | number} */ value) => (Number(value) - low) / (high - low);
+  const isSparse = needsBars(plot);
+  const hasPrevious = previous.some((it) => Number(it.value));
+  const opens = Boolean(actions.open && measure.has_rows) && drawn.every((it) => it.measure === measure);
+  const open = (/** @type {number} */ index) => actions.open?.(windowOf(scene, plot, index), wholeOf(plot));
+  const { chosen, last, attributes } = controls(scene, id, plot, opens ? open : null);
+  const marked = chosen ?? last;
+  const left = percent((marked + 0.5) / points.length);
+  /** @type {Intl.NumberFormatOptions} */
+  const short = { notation: "compact", maximumSignificantDigits: 3 };
+  const labels = ticks.map((it) =>
+    h("bdi", {}, locale.amount(String(it), { ...measure, unit: null }, currency, short))
+  );
+  const said = (/** @type {PlotLine} */ it) =>
+    `${plot.lines.length ? `${it.name} ` : ""}${valueWords(scene, { ...plot, ...it }, it.points[marked])}`;
+  // The running window's value changes with each sale, and would be read aloud each time.
+  const words = points[marked].state === "running" ? locale.say("series.running") : drawn.map(said).join("; ");
+  const dot = (/** @type {PlotLine} */ it) => {
+    const { state, value } = it.points[marked];
+    const style = { left, bottom: percent(height(value)) };
+    return !isSparse && value !== null && h("i.dot", { class: `${state} ${colourOf(it)}`, style });
+  };
+  const area = h(
+    "div.plot",
+    {
+      ...attributes,
+      class: opens && "opens",
+      "aria-label": title,
+      "aria-valuetext": `${windowName(scene, points[marked].time)}: ${words}`,
+      "aria-description": opens ? locale.say("series.open") : null,
+    },
+    h("div.grid", {}, ...ticks.map((it) => h("i", { class: it === 0 && "zero" }))),
+    h("div", {}, ...bands(points)),
+    chosen !== null && h("i.cursor", { style: { left } }),
+    isSparse ? bars(plot, height, hasPrevious) : curves(plot, height, hasPrevious),
+    h("div", {}, ...drawn.map(dot)),
+    chosen !== null && tip(scene, plot, chosen, { hasPrevious, opens }),
+  );
+  const axis = h("div.ticks", { "aria-hidden": true }, ...labels);
+  return [
+    h("div.chart", { dir: "ltr" }, axis, area, timeAxis(scene, points)),
+    legend(scene, plot, { hasPrevious, isSparse }, actions),
+  ];
+}
+
+/** @param {Scene} scene @param {string} title @param {Plot} plot @param {SeriesActions} actions */
+export function seriesTable(scene, title, plot, { open } = {}) {
+  const { locale, board } = scene;
+  const lines = plot.lines.length ? plot.lines : [wholeOf(plot)];
+  const hasPrevious = plot.previous.length > 0;
+  /** @param {PlotLine} line @param {number} index */
+  const cell = (line, index) => {
+    const onclick = open && line.measure.has_rows && !line.group?.rest && line.points[index].value !== null &&
+      (() => open(windowOf(scene, plot, index), line));
+    return h("td.number", {}, openButton(locale, valueWords(scene, { ...plot, ...line }, line.points[index]), onclick));
+  };
   const rows = plot.points.flatMap((point, index) => {
     const before = plot.previous[index];
-    const previous = before ? [spoken(`${windowName(view, before.time)}: `), valueWords(view, plot, before)] : ["–"];
+    const previous = before ? [spoken(`${windowName(scene, before.time)}: `), valueWords(scene, plot, before)] : ["–"];
     return point.state === "future" ? [] : [[
-      h("th", { scope: "row" }, windowName(view, point.time)),
-      h("td.number", {}, valueWords(view, plot, point)),
-      h("td.number.quiet", {}, ...previous),
+      h("th", { scope: "row" }, windowName(scene, point.time)),
+      ...lines.map((line) => cell(line, index)),
+      hasPrevious && h("td.number.quiet", {}, ...previous),
     ]];
   });
-  const names = [locale.say(`grain.${board.grain}`), plot.measure.label, locale.say("span.previous")];
+  const earlier = hasPrevious && board.previous ? [locale.days(board.previous.from, board.previous.to)] : [];
+  const names = [locale.say(`grain.${board.grain}`), ...lines.map((it) => it.name), ...earlier];
   const head = names.map((name, index) => h("th", { scope: "col", class: index > 0 && "number" }, name));
   return h("div.listed", {}, table(title, head, rows));
 }

@@ -1,69 +1,82 @@
 // Every tile but the figures: its card, and what is in it. An empty tile says "no sales" only if that is certain.
 
-/** @import {Cohorts, Figure, Funnel, Groups, Rows, Series, Tile} from "./client.js" */
+/** @import {Cohorts, Figure, Funnel, Groups, Rows, Section, Series, Table, Tile} from "./client.js" */
 /** @import {Child} from "./dom.js" */
-/** @import {View} from "./layout.js" */
+/** @import {TileView, View} from "./layout.js" */
+/** @import {SeriesActions} from "./series.js" */
+/** @import {GridActions} from "./table.js" */
+import { heading, scopeNote, titleOf } from "./captions.js";
 import { share } from "./decimals.js";
-import { h, icon, menu, percent, spoken, table } from "./dom.js";
-import { change, mayCompare } from "./figures.js";
-import { clockOf, DAY_MS, isolated } from "./locale.js";
+import { h, icon, menu, meter, percent, spoken, table } from "./dom.js";
+import { csvButton } from "./download.js";
+import { change, mayCompare, openButton } from "./figures.js";
+import { groupName, pickButton, valuesOf, without } from "./filters.js";
+import { clockOf, DAY_MS } from "./locale.js";
 import { badge, doubtsBySpan, doubtsOf } from "./quality.js";
-import { chart, plotOf, seriesTable } from "./series.js";
+import { chart, COLOURS, plotOf, seriesTable } from "./series.js";
+import { measureTable, pager, rowsTable } from "./table.js";
 
-/** `body` is null if there is nothing to show. @typedef {{tools?: Child[], body: Child}} Content */
+/**
+ * `body` is null if there is nothing to show.
+ * @typedef {{tools?: Child[], body: Child}} Content
+ * @typedef {Exclude<Tile, Figure | Section>} Card
+ */
 
-// As many as dashboard.css has.
-const COLOURS = 8;
 const NARROW_COHORTS = 5;
+const NARROW_COLUMNS = 3;
 const COUNT = /** @type {const} */ ({ format: "number", digits: null, unit: null });
 
 /** The doubts about what a tile shows, without those about its comparison. @param {View} view @param {Tile} tile */
 export function ownDoubts(view, tile) {
-  return tile.kind === "cohorts" ? doubtsOf(view, tile.quality) : doubtsBySpan(view, tile.quality).now;
+  if (tile.kind === "cohorts") return doubtsOf(view, tile.quality);
+  return doubtsBySpan(view, tile.quality, { ...view.board, ...tile.span }).now;
 }
 
-/** @param {View} view @param {Exclude<Tile, Figure>} tile */
-function titleOf({ locale, board }, tile) {
-  const label = "measure" in tile ? board.measures[tile.measure]?.label ?? tile.measure : "";
-  const by = "by" in tile ? tile.by?.label ?? "" : "";
-  const names = tile.kind === "ranking"
-    ? { measure: locale.within(label), by: isolated(by) }
-    : { measure: isolated(label), by: locale.within(by) };
-  return tile.title ?? locale.say(`title.${tile.kind}`, names);
+/** @param {Card} tile */
+function needsWidth(tile) {
+  if (tile.kind === "table") return tile.measures?.length + 1 > NARROW_COLUMNS;
+  if (tile.kind === "rows") return tile.columns?.length > NARROW_COLUMNS;
+  return tile.kind === "cohorts" && tile.cohorts?.length > NARROW_COHORTS;
 }
 
-/** @param {View} view @param {Exclude<Tile, Figure>} tile @param {number} index */
+/** @param {TileView} view @param {Card} tile @param {number} index */
 export function card(view, tile, index) {
   const { locale, board } = view;
   const [title, doubts] = [titleOf(view, tile), tile.problem ? [] : ownDoubts(view, tile)];
-  const { tools = [], body } = tile.problem ? { body: null } : contentOf(view, tile, `tile-${index}`, title);
+  const { tools = [], body } = tile.problem ? { body: null } : contentOf(view, tile, title);
   const isUnknown = tile.problem || doubts.length > 0;
-  const reason = tile.problem ? "tile.failed" : isUnknown ? "tile.unknown" : `empty.${tile.kind}`;
-  const words = h("p", { title: tile.problem?.detail }, locale.say(reason));
-  const isWide = tile.kind === "rows" || (tile.kind === "cohorts" && tile.cohorts?.length > NARROW_COHORTS) ||
-    index === board.tiles.findIndex((it) => it.kind === "series");
-  const description = "measure" in tile ? board.measures[tile.measure]?.description : null;
+  const isFiltered = Object.keys(without(view.filters, tile.unfiltered ?? [])).length > 0;
+  const usual = isUnknown ? "tile.unknown" : isFiltered ? "empty.filtered" : `empty.${tile.kind}`;
+  const words = h("p", { title: tile.problem?.detail }, locale.say(tile.problem ? "tile.failed" : usual));
+  const isWide = needsWidth(tile) || index === board.tiles.findIndex((it) => it.kind === "series");
   return h(
     "div.card.tile",
     { class: `${tile.kind}-tile ${isWide && body ? "wide" : ""}` },
     h(
       "div.head",
       {},
-      h("h3", { title: description }, h("bdi", {}, title)),
+      heading(view, tile),
       !tile.problem && badge(view, tile.quality, doubts),
-      h("div.tools", {}, ...tools),
+      h("div.tools", {}, ...tools, body && csvButton(locale, title, view.actions.download)),
     ),
-    body || h("div.empty", {}, icon(isUnknown ? "clock" : "sprout"), words),
+    !tile.problem && scopeNote(view, tile),
+    body || h("div.empty", {}, icon(isUnknown ? "clock" : isFiltered ? "filter" : "sprout"), words),
   );
 }
 
-/** @param {View} view @param {Exclude<Tile, Figure>} tile @param {string} id @param {string} title @returns {Content} */
-function contentOf(view, tile, id, title) {
-  if (tile.kind === "series") return series(view, tile, id, title);
+/** @param {TileView} view @param {Card} tile @param {string} title @returns {Content} */
+function contentOf(view, tile, title) {
+  if (tile.kind === "series") return series(view, tile, title);
   if (tile.kind === "funnel") return funnel(view, tile);
   if (tile.kind === "cohorts") return { body: cohorts(view, tile, title) };
   if (tile.kind === "rows") return { body: rows(view, tile, title) };
+  if (tile.kind === "table") return { body: grid(view, tile, title) };
   return groups(view, tile);
+}
+
+/** What a click on a group does, if the dashboard can be filtered by its column. @param {TileView} view @param {Series | Groups | Table} tile */
+function pickOf({ board, actions }, { by }) {
+  return board.filterable?.some((it) => it.name === by?.name) ? actions.pick : undefined;
 }
 
 /**
@@ -80,38 +93,32 @@ function chosenSet({ locale, state, set }, sets) {
   return [chosen, sets.length > 1 && h("div.segments", group, ...buttons)];
 }
 
-/** @param {View} view @param {Series} tile @param {string} id @param {string} title @returns {Content} */
-function series(view, tile, id, title) {
-  const { locale, board, state } = view;
+/** @param {TileView} view @param {Series} tile @param {string} title @returns {Content} */
+function series(view, tile, title) {
+  const { locale, board, state, id } = view;
   const [set, currencies] = chosenSet(view, tile.sets);
-  if (!set || !tile.times.length || ![...set.values, ...set.previous].some(Number)) {
-    return { tools: [currencies], body: null };
-  }
-  const [plot, isTable] = [plotOf(view, tile, set), state.tables.includes(id)];
+  const values = set ? [set.values, set.previous, ...(set.lines ?? []).map((it) => it.values)].flat() : [];
+  if (!set || !tile.times.length || !values.some(Number)) return { tools: [currencies], body: null };
+  const [plot, isTable] = [plotOf(view, tile, set), state.unfolded.includes(id)];
   const grains = board.grains.map((it) => /** @type {[string, string]} */ ([it, locale.say(`grain.${it}`)]));
-  const toggle = {
-    ...{ type: "button", "aria-pressed": isTable, title: locale.say("series.table") },
-    onclick: () => view.set({ tables: isTable ? state.tables.filter((it) => it !== id) : [...state.tables, id] }),
-  };
+  const toggle = { type: "button", "aria-pressed": isTable, title: locale.say("series.table") };
   const tools = [
     currencies,
-    grains.length > 1 && menu(locale.say("grain"), grains, board.grain, (grain) => view.choose({ grain })),
-    h("button.square", toggle, icon("table"), spoken(locale.say("series.table"))),
+    !tile.span && grains.length > 1 &&
+    menu(locale.say("grain"), grains, board.grain, (grain) => view.choose({ grain })),
+    h("button.square", { ...toggle, onclick: () => view.unfold(id) }, icon("table"), spoken(toggle.title)),
   ];
-  return { tools, body: isTable ? seriesTable(view, title, plot) : chart(view, id, title, plot) };
+  /** @type {SeriesActions} */
+  const actions = {
+    filters: view.filters,
+    pick: pickOf(view, tile),
+    open: (window, { measure, group }) =>
+      view.actions.open(measure, { window, group: group && tile.by ? { ...tile.by, values: [group] } : undefined }),
+  };
+  return { tools, body: isTable ? seriesTable(view, title, plot, actions) : chart(view, id, title, plot, actions) };
 }
 
-/** @param {View} view @param {string | null} label @param {string | null} value */
-export function groupName({ locale }, label, value) {
-  return label || value || locale.say("group.none");
-}
-
-/** @param {number} part */
-function meter(part) {
-  return h("span.meter", {}, h("i", { class: part > 0 && "some", style: { width: percent(part) } }));
-}
-
-/** A breakdown shows shares of a whole if there is one; otherwise it is a ranking without places. @param {View} view @param {Groups} tile */
+/** A breakdown shows shares of a whole if there is one; otherwise it is a ranking without places. @param {TileView} view @param {Groups} tile */
 function groups(view, tile) {
   const { locale, board } = view;
   const [set, currencies] = chosenSet(view, tile.sets);
@@ -124,6 +131,7 @@ function groups(view, tile) {
     index < Math.min(set.groups.length, COLOURS) ? `colour-${index}` : "colour-rest";
   // For a new seller, every change would only repeat its amount.
   const isComparable = mayCompare(view, doubts) && set.groups.some((it) => Number(it.previous));
+  const pick = pickOf(view, tile);
   const items = amounts.map((amount, index) => {
     const group = set.groups.at(index);
     const name = group ? groupName(view, group.label, group.value) : locale.say("group.more", { count: set.more });
@@ -133,6 +141,9 @@ function groups(view, tile) {
       : isNew
       ? h("span.change.neutral", {}, locale.say("change.new"))
       : change(view, measure, group.compared, group.previous, set.currency);
+    const isChosen = group !== undefined && valuesOf(view.filters, tile.by.name).includes(group.value);
+    const open = group && measure.has_rows &&
+      (() => view.actions.open(measure, { group: { ...tile.by, values: [group] } }));
     const place = tile.kind === "ranking" && group ? locale.number(index + 1) : "";
     return h(
       "li",
@@ -141,11 +152,15 @@ function groups(view, tile) {
       h(
         "span.name",
         { title: name },
-        h("bdi", {}, name),
+        group && pick ? pickButton(locale, group, isChosen, () => pick(tile.by, group)) : h("bdi", {}, name),
         !hasShares && group && meter(Math.abs(Number(amount)) / largest),
       ),
       h("span.number.quiet.part", {}, hasShares && locale.share(share(amount, set.total), 0)),
-      h("bdi.number", {}, (group || amount !== null) && locale.amount(amount, measure, set.currency)),
+      h(
+        "bdi.number",
+        {},
+        (group || amount !== null) && openButton(locale, locale.amount(amount, measure, set.currency), open),
+      ),
       h("span.number", {}, trend),
     );
   });
@@ -156,7 +171,7 @@ function groups(view, tile) {
   return { tools: [currencies], body: h("div", {}, hasShares && h("div.stack", {}, ...parts), list) };
 }
 
-/** @param {View} view @param {Funnel} tile */
+/** @param {TileView} view @param {Funnel} tile */
 function funnel(view, { steps: all, quality }) {
   const { locale, board } = view;
   const apart = all.filter((step) => all.some((it) => it !== step && it.measure === step.measure));
@@ -169,12 +184,13 @@ function funnel(view, { steps: all, quality }) {
   const items = steps.map(({ measure, value, currency = null }, index) => {
     const part = index && isSure ? share(value, steps[index - 1].value) : null;
     const format = board.measures[measure];
+    const amount = locale.amount(isSure || Number(value) ? value : null, format, currency);
     return h(
       "li",
       {},
       h("bdi.name", {}, format.label),
       h("span.quiet", {}, part !== null && locale.say("funnel.step", { share: locale.share(part) })),
-      h("b.number", {}, locale.amount(isSure || Number(value) ? value : null, format, currency)),
+      h("b.number", {}, openButton(locale, amount, format.has_rows && (() => view.actions.open(format)))),
       meter(Number(value) / largest),
     );
   });
@@ -229,24 +245,37 @@ function cohorts({ locale, board }, tile, title) {
   return h("div.cohorts", {}, table(title, head, body), h("p.quiet.foot", {}, locale.say("cohorts.note")));
 }
 
-/** @param {View} view @param {Rows} tile @param {string} title */
-function rows({ locale, board }, tile, title) {
-  if (!tile.rows.length) return null;
-  const align = (/** @type {string} */ format) => ["number", "money"].includes(format) && "number";
-  /** @param {string | null} value @param {string} format @param {string | null} currency */
-  const written = (value, format, currency) => {
-    if (value === null) return "–";
-    if (format === "money") return locale.amount(value, { ...COUNT, format }, currency);
-    if (format === "number") return locale.number(value, { maximumFractionDigits: 20 });
-    if (format === "day") return locale.date(value);
-    return format === "time" ? locale.moment(locale.local(value, board.timezone), board.today, false) : value;
-  };
-  const head = tile.columns.map(({ label, format }) => h("th", { scope: "col", class: align(format) }, label));
-  const body = tile.rows.map(({ cells, currency }) =>
-    tile.columns.map(({ format }, index) =>
-      h("td", { class: align(format) }, h("bdi", {}, written(cells[index], format, currency)))
-    )
+/** @param {TileView} view @param {Rows} tile @param {string} title */
+function rows(view, tile, title) {
+  const { offset = 0, limit = tile.rows.length, order, more } = tile;
+  if (!tile.rows.length && !offset) return null;
+  const page = { offset, limit, more, shown: tile.rows.length };
+  return h(
+    "div",
+    {},
+    rowsTable(view, title, tile, (order) => view.actions.turn({ order, offset: 0 })),
+    pager(view.locale, page, (offset) => view.actions.turn({ order, offset })),
   );
-  const more = tile.more && h("p.quiet.foot", {}, locale.say("rows.more", { count: tile.rows.length }));
-  return h("div", {}, table(title, head, body), more);
+}
+
+/** @param {TileView} view @param {Table} tile @param {string} title */
+function grid(view, tile, title) {
+  const { locale, board, filters, actions } = view;
+  const { by, rows, order, offset, limit } = tile;
+  if (!rows.length && !offset) return null;
+  const measures = tile.measures.map((name) => board.measures[name]);
+  const isCompared = mayCompare(view, doubtsBySpan(view, tile.quality));
+  /** @type {GridActions} */
+  const clicks = {
+    sort: (order) => actions.turn({ order, offset: 0 }),
+    pick: pickOf(view, tile),
+    open: (measure, row) => actions.open(measure, { group: by && { ...by, values: row.groups } }),
+  };
+  const page = { offset, limit, shown: rows.length, count: tile.row_count };
+  return h(
+    "div",
+    {},
+    measureTable(view, title, { by: by ? [by] : [], measures, rows, order, isCompared, filters }, clicks),
+    pager(locale, page, (offset) => actions.turn({ order, offset })),
+  );
 }

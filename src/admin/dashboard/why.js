@@ -4,43 +4,25 @@
 /** @import {Cause, Part, Problem, Why} from "./client.js" */
 /** @import {View} from "./layout.js" */
 import { decimal, exact, magnitude, rounded, roundedSteps } from "./decimals.js";
-import { h, icon, percent, spoken } from "./dom.js";
+import { dialog } from "./dialog.js";
+import { h, icon, percent } from "./dom.js";
 import { change, toneOf } from "./figures.js";
+import { groupName } from "./filters.js";
 import { isolated } from "./locale.js";
 import { badge, delaySentence, doubtsOf, sentences } from "./quality.js";
-import { groupName } from "./tiles.js";
 
-/** @typedef {{measure: string, currency: string | null, answer?: Why, problem?: Problem}} Asked */
+/** @typedef {{measure: string, currency: string | null, about: string[], answer?: Why, problem?: Problem}} Asked */
 
 /** @param {View} view */
 export function whyDialog(view) {
   const { locale, board, state: { why } } = view;
   const close = () => view.set({ why: null });
-  const attributes = {
-    "aria-labelledby": "why-title",
-    // The event `close` comes later: a live update before it would open the dialog again.
-    oncancel: close,
-    // Only the backdrop is the dialog itself.
-    onclick: (/** @type {Event} */ event) => {
-      if (event.target === event.currentTarget) close();
-    },
-  };
-  if (!why) return h("dialog", attributes);
+  if (!why) return dialog(locale, "why", close, null);
   const title = locale.say("why.title", { measure: locale.within(board.measures[why.measure]?.label ?? why.measure) });
-  const head = h(
-    "div.head",
-    {},
-    h("h2", { id: "why-title" }, title),
-    h("button.square", { type: "button", onclick: close }, icon("close"), spoken(locale.say("close"))),
-  );
   const failure = why.problem?.status === 422 ? "why.nothing" : "why.failed";
   const waiting = h("div.empty", {}, h("p", {}, locale.say(why.problem ? failure : "why.waiting")));
   const body = h("div", { "aria-live": "polite" }, why.answer ? statement(view, why.answer) : waiting);
-  return h(
-    "dialog",
-    attributes,
-    h("div.sheet", { tabindex: 0, role: "group", "aria-labelledby": "why-title" }, head, body),
-  );
+  return dialog(locale, "why", close, { title, about: why.about, body });
 }
 
 /** A ratio moves because a group's weight does (mix), or its own ratio (rate). @param {View} view @param {Why} why @param {Part | Cause} part @param {bigint} shown @param {number} digits */

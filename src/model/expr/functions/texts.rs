@@ -205,9 +205,17 @@ fn pad<const AT_START: bool, const IS_MYSQL: bool>(it: &RowArguments<'_>) -> Mad
     check_size(length as usize, 1)?;
     it.allow_text(length as usize)?;
     let text = split(it.text(0), length).0;
-    let filling: String = it.text_or(2, " ").chars().cycle().take(length as usize - text.chars().count()).collect();
+    let filling = cycled(it.text_or(2, " "), length as usize - text.chars().count());
     let padded = if AT_START { filling + text } else { text.to_owned() + &filling };
     Ok(Some(padded).filter(|padded| !IS_MYSQL || padded.chars().count() as i64 == it.int(1)))
+}
+
+/// Copying whole texts is hundreds of times as quick as adding characters, and a query may make many megabytes before it is refused.
+fn cycled(text: &str, characters: usize) -> String {
+    match text.chars().count() {
+        0 => String::new(),
+        own => text.repeat(characters / own) + split(text, (characters % own) as i64).0,
+    }
 }
 
 fn insert(it: &RowArguments<'_>) -> MadeText {

@@ -77,15 +77,16 @@ fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then
 #[test]
 fn i1_more_changed_rows_than_a_checkpoint_lists_stay_in_doubt_until_an_operator_has_the_table_read_again() {
     let archiving = |config: String| config.replace("key =", "archived_after_days = 50\nkey =");
-    let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, archiving) else { return };
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, archiving) else { return };
     shop.database.sql(
         "use shop; create table archive select * from orders where id >= 700; delete from orders where id >= 700; \
          update archive set at = at - interval 1 hour; insert into orders select * from archive",
     );
     assert_eq!(doubts(&shop, TOTAL), ["old-row-inserted"]);
-    // For a checkpoint behind the inserts. From an earlier one they would all be listed again.
-    std::thread::sleep(std::time::Duration::from_secs(4));
-    let shop = restarted(shop, 0);
+    // A clean end saves a checkpoint behind the inserts. From an earlier one they would all be listed again.
+    assert!(shop.server.terminate(LONG).success());
+    shop.sandbox.configure(&shop.config.replace("verify_rate = 1", "verify_rate = 0"));
+    shop.server = shop.sandbox.start();
     eventually("the verification has ended", LONG, || doubts(&shop, TOTAL) == ["old-row-ambiguous"]);
     shop.database.sql("use shop; update orders set at = at + interval 1 hour where id >= 700");
     shop.run(&["verify", "orders"]);

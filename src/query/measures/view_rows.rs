@@ -55,8 +55,15 @@ pub fn marks<'a>(columns: impl IntoIterator<Item = &'a ColumnNumber>) -> RowMark
 impl<'a> ViewRows<'a> {
     /// It needs a stack of `PLANNER_STACK_BYTES`.
     pub fn new(plan: &'a RelationalPlan) -> Self {
-        let (dependencies, values, literals, roots, reaches) = Default::default();
-        let mut rows = Self { plan, dependencies, values, literals, roots, numbered_rows: 0, reaches };
+        let mut rows = Self {
+            plan,
+            dependencies: Vec::new(),
+            values: BTreeMap::new(),
+            literals: BTreeMap::new(),
+            roots: Vec::new(),
+            numbered_rows: 0,
+            reaches: Vec::new(),
+        };
         for relation in plan.facts.shared.iter().chain([&plan.result]) {
             let row = rows.follow(&relation.plan);
             rows.roots.push(row);
@@ -267,6 +274,10 @@ impl<'a> ViewRows<'a> {
         self.depend(row.clone(), keys.clone());
         self.depend(&keys | &marks(group.set_number.iter().filter(|_| group.sets.len() > 1)), row.clone());
         group.calls.iter().for_each(|call| self.aggregate(call.output, call, &keys, input));
+        // With a rollup, each row is in a group of every set.
+        if group.sets.len() > 1 {
+            group.calls.iter().for_each(|call| self.mark_repeated(call.output));
+        }
         row
     }
 

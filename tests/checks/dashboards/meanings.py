@@ -150,6 +150,7 @@ SOUNDNESS = [
     ),
     ("currency, (select sum(price) from fees where order_id = o.id) as x from orders o", "sum(x)", None),
     ("currency, shipping as x from items o", "sum(x)", REPEATED),
+    ("currency, sum(shipping) as x from orders o group by o.seller, o.at, currency, rollup (id)", "sum(x)", REPEATED),
 ]
 INHERITED = """
 [[metric]]

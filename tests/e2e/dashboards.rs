@@ -30,6 +30,16 @@ fn i1_money_and_its_units_follow_a_column_through_views_and_an_ambiguous_measure
 }
 
 #[test]
+fn i1_generated_requests_equal_duckdbs_by_every_way_and_tell_a_limited_token_nothing_else() {
+    check_script("requests.check", &["--requests", "200", "--per-shop", "100", "--jobs", "2"]);
+}
+
+#[test]
 fn i1_all_tiles_go_by_the_sellers_calendar_and_compare_like_spans() {
     check_script("dashboards.calendars", &[]);
+}
+
+#[test]
+fn fifteen_usual_reports_on_one_embedded_page_equal_sql_also_when_filtered() {
+    check_script("dashboards.reports", &[]);
 }

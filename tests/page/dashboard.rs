@@ -79,9 +79,12 @@ fn a_seller_asks_why_and_reads_the_chart_by_keyboard() {
     browser.open(&format!("{}/dashboard?span=7d&lang=en#token={token}", shop.url));
     shows(&mut browser, ".figure .better", "Up 146%: better than before");
     shows(&mut browser, ".figure .worse", "Down 18%: worse than before");
-    // Past the seven spans and two menus, to the first figure.
-    (0..10).for_each(|_| browser.key("Tab"));
+    browser.until(&format!("{ROOT}.querySelector('.tiles[aria-busy=false]') !== null"));
+    // Past the seven spans, two menus and the first figure's file, to its change.
+    (0..11).for_each(|_| browser.key("Tab"));
     browser.key("Enter");
+    shows(&mut browser, ".details bdi", "123.00|50.00");
+    ["Tab", "Enter"].into_iter().for_each(|key| browser.key(key));
     shows(&mut browser, "dialog .headline", "Up 73.00");
     shows(&mut browser, ".cause th", "Channel: <script>alert(1)</script>");
     let cents = format!("{}.split('|').map((it) => Math.round(100 * it))", text_of(".statement .number"));
@@ -89,7 +92,9 @@ fn a_seller_asks_why_and_reads_the_chart_by_keyboard() {
     assert_eq!(browser.value(&adds_up), true);
     browser.key("Escape");
     has_focus(&mut browser, ".why");
-    ["Tab", "Tab", "Enter"].into_iter().for_each(|key| browser.key(key));
+    // Each figure has its file, its change and its question.
+    (0..6).for_each(|_| browser.key("Tab"));
+    browser.key("Enter");
     shows(&mut browser, "dialog .headline", "Down 9.00");
     assert_eq!(browser.value(&adds_up), true);
     browser.key("Escape");

@@ -1,20 +1,18 @@
 // <holdfast-dashboard>: its attributes say what to show, and one subscription keeps that up to date.
 // An answer stays on the screen only for the token that it was asked with, and says so once it is old.
 
-/** @import {Dashboard, Measure, Outline, ShownFilter, Tile, Token} from "./client.js" */
+/** @import {Dashboard, Outline, ShownFilter, Tile, Token} from "./client.js" */
 /** @import {Filters} from "./filters.js" */
-/** @import {Part, State, TileActions} from "./layout.js" */
+/** @import {State, TileActions} from "./layout.js" */
 /** @import {Words} from "./locale.js" */
+import { causesOf, rowsOf, saveTile } from "./actions.js";
 import { Address, CHOICES } from "./address.js";
-import { titleOf } from "./captions.js";
 import { Client, Problem, tokenFrom } from "./client.js";
 import { render } from "./dom.js";
-import { save } from "./download.js";
-import { asConditions, asJson, asParameters, filterNames, fromJson, toggled, without } from "./filters.js";
+import { asJson, asParameters, filterNames, fromJson, toggled, without } from "./filters.js";
 import { CUSTOM, dashboard } from "./layout.js";
 import { Locale, wordsOf } from "./locale.js";
 import { TilePages } from "./pages.js";
-import { windowName } from "./plot.js";
 import { RowsDialog } from "./rows.js";
 
 const WORDS_TIMEOUT_MS = 5000;
@@ -353,6 +351,12 @@ export class DashboardElement extends HTMLElement {
     this.dispatchEvent(new CustomEvent("change", { bubbles: true, detail: this.choices }));
   }
 
+  /** @param {string} id */
+  #unfold(id) {
+    const { unfolded } = this.#state;
+    this.#set({ unfolded: unfolded.includes(id) ? unfolded.filter((it) => it !== id) : [...unfolded, id] });
+  }
+
   #labels() {
     return [...this.#board?.filters ?? [], ...this.#picked ? [this.#picked] : []];
   }
@@ -361,73 +365,36 @@ export class DashboardElement extends HTMLElement {
   #actionsOf(board, tile, index) {
     // An earlier tile's numbers do not answer the choice that the attributes hold.
     const client = board === this.#earlier ? null : this.#client;
+    const filters = without(this.filters, tile.unfiltered ?? []);
+    const clicked = client &&
+      { client, board, tile, filters, locale: this.#locale, labels: this.#labels(), parameters: this.#parameters() };
     return {
       pick: (column, group) => {
         this.#picked = { ...column, values: [group] };
         this.#choose({ filters: asJson(toggled(this.filters, column.name, group.value)) });
       },
       turn: (to) => this.#pages.turn(index, to),
-      open: (measure, part) => client && this.#openRows(client, board, tile, measure, part),
-      explain: (measure, currency) => client && this.#explain(client, board, tile, { measure, currency }),
-      download: () => client && this.#download(client, board, tile, index),
+      open: (measure, part) => {
+        if (!clicked) return;
+        const { request, subject } = rowsOf(clicked, measure, part);
+        this.#rows.open(clicked.client, request, subject);
+      },
+      explain: async (measure, currency) => {
+        if (!clicked) return;
+        const why = { measure, currency, about: filterNames(this.#locale, filters, clicked.labels) };
+        this.#set({ why });
+        const outcome = await causesOf(clicked, measure, currency);
+        if (this.#state.why === why) this.#set({ why: { ...why, ...outcome } });
+      },
+      download: () => {
+        const more = { grain: this.getAttribute("grain"), order: this.#pages.orderOf(index) };
+        if (clicked) saveTile(clicked, index, more).catch((problem) => this.#tell("csv.failed", problem));
+      },
     };
-  }
-
-  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {{measure: string, currency: string | null}} asked */
-  async #explain(client, board, tile, asked) {
-    const filters = without(this.filters, tile.unfiltered ?? []);
-    const why = { ...asked, about: filterNames(this.#locale, filters, this.#labels()) };
-    this.#set({ why });
-    const { currency, ...parameters } = this.#parameters();
-    const outcome = await client.why({
-      ...{ ...parameters, ...asked, dashboard: board.name, filter: asParameters(filters), to_currency: currency },
-      ...tile.span && { span: null, from: tile.span.from, to: tile.span.to },
-      ...tile.span?.previous &&
-        { compare: null, previous_from: tile.span.previous.from, previous_to: tile.span.previous.to },
-    }).then((answer) => ({ answer }), (problem) => {
-      console.warn(`holdfast: ${problem.message}`);
-      return { problem };
-    });
-    if (this.#state.why === why) this.#set({ why: { ...why, ...outcome } });
-  }
-
-  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {Measure} measure @param {Part} part */
-  #openRows(client, board, tile, measure, { group, window } = {}) {
-    const locale = this.#locale;
-    const { timezone, key, lang } = this.#parameters();
-    const period = { ...board, ...tile.span };
-    const { from = period.from, to = period.to } = window ?? {};
-    const own = group && { [group.name]: group.values.map((it) => it.value) };
-    const filters = { ...without(this.filters, tile.unfiltered ?? []), ...own };
-    const request = {
-      ...{ dashboard: board.name, measure: measure.name, filters: asConditions(filters), from, to, ...window, lang },
-      ...{ timezone: timezone ?? undefined, keys: key ? [key] : undefined },
-    };
-    const days = measure.level
-      ? locale.levelTime({ ...period, to, in_progress: to >= board.today })
-      : locale.days(from, to);
-    const when = window?.window ? windowName({ locale, board: period }, window.window) : days;
-    const about = [when, ...filterNames(locale, filters, [...group ? [group] : [], ...this.#labels()])];
-    // A request for rows names no currency.
-    if ("sets" in tile && tile.sets.length > 1) about.push(locale.say("behind.currencies"));
-    this.#rows.open(client, request, { title: measure.label, about });
-  }
-
-  /** @param {Client} client @param {Outline} board @param {Tile} tile @param {number} index */
-  async #download(client, board, tile, index) {
-    const parameters = { ...this.#parameters(), grain: this.getAttribute("grain"), order: this.#pages.orderOf(index) };
-    const { from, to } = { ...board, ...tile.span };
-    const values = Object.values(without(this.filters, tile.unfiltered ?? [])).flat().map((it) => it ?? "");
-    const name = [titleOf({ locale: this.#locale, board }, tile), ...values, from, to];
-    await client.tileCsv(board.name, index, parameters).then(
-      (blob) => save(blob, name, tile.quality.exact),
-      (problem) => this.#tell("csv.failed", problem),
-    );
   }
 
   #draw() {
     const { from, span, compare } = { from: null, span: null, ...this.#parameters() };
-    const { unfolded } = this.#state;
     const tree = dashboard({
       ...{ locale: this.#locale, board: this.#board, earlier: this.#earlier, state: this.#state },
       ...{ asOf: this.#asOf, problem: this.#problem, isOld: this.#problem !== null, isLoading: this.#isLoading },
@@ -438,8 +405,7 @@ export class DashboardElement extends HTMLElement {
       labels: this.#labels(),
       set: (changes) => this.#set(changes),
       choose: (attributes) => this.#choose(attributes),
-      unfold: (id) =>
-        this.#set({ unfolded: unfolded.includes(id) ? unfolded.filter((it) => it !== id) : [...unfolded, id] }),
+      unfold: (id) => this.#unfold(id),
       actionsOf: (board, tile, index) => this.#actionsOf(board, tile, index),
     });
     // Without a language of its own, it runs in the direction of its page.

@@ -129,11 +129,14 @@ export function figure(view, tile) {
     const open = measure.has_rows && value !== null && (() => actions.open(measure));
     const shown = isComparable && trend(view, measure, set, `${view.id} ${currency}`);
     const lacking = measure.level && value === null && !board.in_progress && !doubts.now.length;
-    const none = h("span.quiet", {}, locale.say(lacking ? "level.unknown" : "change.unknown"));
+    // A stock that has no past is not worth a remark.
+    const isPlain = measure.level && !lacking && !doubts.now.length;
+    const none = !isPlain && h("span.quiet", {}, locale.say(lacking ? "level.unknown" : "change.unknown"));
     return h(
       "div.set",
       { class: open && "opens" },
       h("p.value", { style: { "--letters": text.length } }, openButton(locale, text, open)),
+      sets.length === 1 && scopeNote(view, tile),
       h("p.trend", {}, shown ? shown.button : none),
       why,
       shown && shown.details,
@@ -150,6 +153,6 @@ export function figure(view, tile) {
     measure.description && spoken(measure.description),
     ...lines,
     !isQuiet && verdict,
-    scopeNote(view, tile),
+    sets.length > 1 && scopeNote(view, tile),
   );
 }

@@ -17,7 +17,6 @@ import { pager, rowsTable } from "./table.js";
  */
 
 const PAGE_ROWS = 50;
-// More than any node gives would be refused, and less would cut the file short.
 const FILE_ROWS = 10000;
 
 export class RowsDialog {
@@ -62,8 +61,14 @@ export class RowsDialog {
     const { client, request, title } = opened;
     try {
       const blob = await client.measureRowsCsv({ ...request, limit: FILE_ROWS, offset: 0 });
+      const { more } = await client.measureRows({ ...request, limit: 1, offset: FILE_ROWS - 1 });
+      if (more && this.#opened === opened) this.#show({ ...opened, failure: "csv.cut" });
       const days = [request.window ?? request.from ?? request.span ?? "", request.window ? "" : request.to ?? ""];
-      save(blob, [title, answer.sources[answer.source], ...days], answer.quality.exact);
+      save(
+        blob,
+        [title, answer.sources[answer.source], ...days, more ? `latest ${FILE_ROWS}` : ""],
+        answer.quality.exact,
+      );
     } catch (problem) {
       const failure = failureOf(/** @type {Problem} */ (problem), "csv.failed");
       if (this.#opened === opened) this.#show({ ...opened, failure });
@@ -82,7 +87,7 @@ export class RowsDialog {
     const doubts = answer
       ? [delaySentence(own, [answer.quality]), ...sentences(own, doubtsOf(own, answer.quality))]
       : [];
-    const warning = [failure && locale.say(failure), ...doubts].filter(Boolean).join(" ");
+    const warning = [failure && locale.say(failure, { count: FILE_ROWS }), ...doubts].filter(Boolean).join(" ");
     const body = h(
       "div.behind",
       { "aria-busy": isLoading },

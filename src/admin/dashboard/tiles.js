@@ -34,7 +34,7 @@ export function ownDoubts(view, tile) {
 
 /** @param {Card} tile */
 function needsWidth(tile) {
-  if (tile.kind === "table") return tile.measures?.length + 1 > NARROW_COLUMNS;
+  if (tile.kind === "table") return tile.measures?.length > NARROW_COLUMNS;
   if (tile.kind === "rows") return tile.columns?.length > NARROW_COLUMNS;
   return tile.kind === "cohorts" && tile.cohorts?.length > NARROW_COHORTS;
 }

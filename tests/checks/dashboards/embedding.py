@@ -2,6 +2,7 @@
 
 import secrets
 import threading
+from collections.abc import Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.checks.harness import FailureError, Server
@@ -14,8 +15,9 @@ PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Your shop<
 class Site:
     """The server's configuration needs `origin` in cors_origins, and the file jwt.secret, which this writes."""
 
-    def __init__(self, server: Server) -> None:
-        self.server = server
+    def __init__(self, server: Server, rights: Sequence[str] = ()) -> None:
+        """`rights`: flags of `holdfast token`, in place of a list with only the dashboard."""
+        self.server, self.rights = server, rights
         self.tokens: dict[tuple[str, str], str] = {}
         files: dict[str, str] = {}
 
@@ -37,9 +39,10 @@ class Site:
         (server.folder / "jwt.secret").write_text(secrets.token_hex(32))
 
     def token(self, dashboard: str, seller: str) -> str:
-        """It may read nothing else."""
+        """Without `rights` it may read nothing else."""
         if (dashboard, seller) not in self.tokens:
-            rights = ["--sub", seller, "--key", seller, "--dashboard", dashboard, "--expires-in", "12h"]
+            rights = ["--sub", seller, "--key", seller, "--expires-in", "12h"]
+            rights += self.rights or ["--dashboard", dashboard]
             signed = self.server.run("token", "--config", self.server.config, *rights)
             if signed.returncode != 0:
                 raise FailureError(f"holdfast token fails: {signed.stderr}")

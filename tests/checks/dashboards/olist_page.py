@@ -1,5 +1,6 @@
 """Reads the texts of the drawn dashboard, and writes those that it should have, in American English."""
 
+import itertools
 import json
 import re
 from collections.abc import Sequence
@@ -32,7 +33,7 @@ READ = """(async (root) => {
     const change = (it) => it ? (it.title.match(/^(Up|Down) /)?.[0] ?? '') + seen(it) : '';
     const trend = (parent) => change(parent.querySelector('.change'));
     const lines = (card) => [
-        ...all(card, '.set').map((it) => [...all(it, '.value, .quiet, .cut').map(seen), trend(it)]),
+        ...all(card, '.set').map((it) => [...all(it, '.value, .quiet').map(seen), trend(it)]),
         ...all(card, '.groups li').map((it) => [...all(it, '.name, .part, bdi.number').map(seen), trend(it)]),
         ...all(card, '.funnel li').map((it) => all(it, '.name, .quiet, .number').map(seen)),
         ...all(card, 'tbody tr').map((row) => all(row, 'th, td').map((it) => `${seen(it)} ${it.title}`)),
@@ -71,7 +72,7 @@ def read_why(browser: Browser, measure: str) -> list[str]:
     browser.until("dialog[open] .statement")
     amounts = browser.value(f"[...{ROOT}.querySelectorAll('.statement td.number')].map((it) => it.textContent)")
     browser.value(f"{ROOT}.querySelector('dialog button').click()")
-    browser.until("dialog:not(:has(.statement))")
+    browser.until(".why-dialog:not(:has(.statement))")
     return list(plain(amounts))
 
 
@@ -106,17 +107,30 @@ def window_name(start: datetime, grain: str) -> str:
     return start.strftime(forms[grain])
 
 
+def paired_count(span: Span, starts: list[datetime], earlier: list[datetime]) -> int:
+    """Weeks and months are compared only as long as they are alike."""
+
+    def shapes(windows: list[datetime], *, previous: bool) -> list[object]:
+        first, end = span.whole(previous=previous)
+        bounds = itertools.pairwise([first, *windows[1:], end])
+        return [{"week": to - start, "month": (start.day, to.day)}.get(span.grain) for start, to in bounds]
+
+    pairs = zip(shapes(starts, previous=False), shapes(earlier, previous=True), strict=False)
+    return len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs)))
+
+
 def series_lines(truth: Truth, measure: str) -> list[list[str]]:
     after, before = truth.series[measure]
     if not any([*after.values(), *before.values()]):
         return []
     begun = [start for start, value in after.items() if value is not None]
-    previous = [*before.values(), None]
+    paired = paired_count(truth.span, list(after), list(before))
+    previous = [*list(before.values())[:paired], *[None] * len(begun)]
     return [
         [
             window_name(start, truth.span.grain),
             amount(after[start], measure) + (" so far" if start == begun[-1] and not truth.span.ago else ""),
-            amount(previous[place], measure),
+            *[amount(previous[place], measure)] * (paired > 0),
         ]
         for place, start in enumerate(begun)
     ]
@@ -164,11 +178,11 @@ def cohort_lines(truth: Truth) -> list[list[str]]:
 def figure_line(truth: Truth, measure: str) -> list[str]:
     whole, after, before = truth.whole[measure], truth.after[measure], truth.before[measure]
     start, end = truth.span.compared()
-    if whole is None or after is None or before is None or start == end:
+    if whole is None or after is None or before is None or start == end or after == before == 0 != whole:
         return [amount(whole, measure), "No comparison", ""]
-    until = f"by {end:%-I:%M %p}" if end.hour else "before today"
-    cut = [f"to {amount(after, measure)} {until}"] if 100 * abs(whole - after) > abs(whole) else []
-    return [amount(whole, measure), f"from {amount(before, measure)}", *cut, change(after, before, measure)]
+    until = f"up to {end:%-I:%M %p}" if end.hour else "up to yesterday"
+    words = f"from {amount(before, measure)}" if truth.span.ago else until
+    return [amount(whole, measure), words, change(after, before, measure) or "No change"]
 
 
 def expected(truth: Truth) -> dict[str, list[list[str]]]:

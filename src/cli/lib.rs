@@ -20,6 +20,7 @@ mod demo_history;
 mod doctor;
 mod doubts;
 mod failure;
+mod figures;
 mod first_rows;
 mod ingest;
 mod ingest_as_of;
@@ -34,6 +35,7 @@ mod ingest_source;
 mod ingest_totals;
 mod ingest_wait;
 mod init;
+mod measure;
 mod node;
 mod operate;
 mod output;
@@ -79,6 +81,7 @@ enum Command {
     Query(query::QueryArgs),
     Queries(queries::QueriesArgs),
     Alerts(alerts::AlertsArgs),
+    Measure(measure::MeasureArgs),
     Why(why::WhyArgs),
     Token(token::TokenArgs),
     Status(status::Status),
@@ -120,6 +123,7 @@ pub fn run(build: &'static str) -> ExitCode {
         Command::Query(query) => client::block_on(query.run()),
         Command::Queries(queries) => client::block_on(queries.run()),
         Command::Alerts(alerts) => client::block_on(alerts.run()),
+        Command::Measure(measure) => client::block_on(measure.run()),
         Command::Why(why) => client::block_on(why.run()),
         Command::Token(token) => token.run(),
         Command::Status(status) => client::block_on(status.run()),

@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::Outcome;
 use super::client::ServerAddress;
 use super::failure::CommandFailure;
-use super::output::{print, print_data, visible};
+use super::figures::{AnswerDays, Quality, SpanArgs, one_line};
+use super::output::{print, print_data};
 use super::table::{Align, render};
 
 /// Show why a measure changed, e.g. `holdfast why revenue --key 42 --span 7d`.
@@ -17,36 +18,23 @@ use super::table::{Align, render};
 pub struct WhyArgs {
     /// A name from [measure], or METRIC.AGGREGATE.
     measure: String,
-    /// today, yesterday, the last days, e.g. 7d, or this_month, last_year and the like [default: 30d].
-    #[arg(long, conflicts_with_all = ["from", "to"])]
-    span: Option<String>,
-    /// The span's first day, e.g. 2026-11-01.
-    #[arg(long, value_name = "DAY", requires = "to")]
-    from: Option<String>,
-    /// The span's last day.
-    #[arg(long, value_name = "DAY", requires = "from")]
-    to: Option<String>,
-    /// Compare with the previous span, the same weekdays before it, or the year before [default: previous].
-    #[arg(long, value_parser = ["previous", "weekdays", "year"], conflicts_with = "previous_from")]
-    compare: Option<String>,
-    /// The merchant's time zone, e.g. Europe/Berlin.
-    #[arg(long, value_name = "ZONE")]
-    timezone: Option<String>,
-    /// The first day of the span to compare with.
-    #[arg(long, value_name = "DAY", requires = "previous_to")]
-    previous_from: Option<String>,
-    /// The last day of the span to compare with.
-    #[arg(long, value_name = "DAY", requires = "previous_from")]
-    previous_to: Option<String>,
+    #[command(flatten)]
+    span: SpanArgs,
     /// Look for causes in this column. Repeat it for several.
     #[arg(long, value_name = "COLUMN")]
     by: Vec<String>,
+    /// Count only rows with this value, e.g. channel:app; without a colon, null. Repeat it for several.
+    #[arg(long = "filter", value_name = "COLUMN:VALUE")]
+    filters: Vec<String>,
     /// Read only this partition key. Repeat it for several.
     #[arg(long = "key", value_name = "KEY", allow_negative_numbers = true)]
     keys: Vec<String>,
     /// Which currency, if several are shown apart.
     #[arg(long)]
     currency: Option<String>,
+    /// Convert amounts to this currency, by [money] rates.
+    #[arg(long, value_name = "CURRENCY")]
+    to_currency: Option<String>,
     /// Use this dashboard's columns, and the right to read it.
     #[arg(long, value_name = "NAME")]
     dashboard: Option<String>,
@@ -69,12 +57,8 @@ enum WhyOutput {
 struct Answer {
     measure: Measure,
     currency: Option<String>,
-    from: String,
-    to: String,
-    #[serde(default)]
-    in_progress: bool,
-    until: Option<String>,
-    previous: Previous,
+    #[serde(flatten)]
+    days: AnswerDays,
     #[serde(flatten)]
     total: Part,
     causes: Vec<Part>,
@@ -88,13 +72,6 @@ struct Answer {
 struct Measure {
     label: String,
     unit: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Previous {
-    from: String,
-    to: String,
-    until: Option<String>,
 }
 
 /// A cause, the rest, or the total.
@@ -116,22 +93,6 @@ struct Group {
     value_label: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
-struct Quality {
-    exact: bool,
-    as_of: Option<String>,
-    delayed: bool,
-    fallback: bool,
-    doubts: Vec<Doubt>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Doubt {
-    kind: String,
-    from: Option<String>,
-    to: Option<String>,
-}
-
 impl WhyArgs {
     pub async fn run(self) -> Outcome {
         let client = self.server.connect()?;
@@ -150,21 +111,17 @@ impl WhyArgs {
     }
 
     fn path(&self) -> String {
-        let parameters: [(&str, &[String]); 13] = [
-            ("measure", std::slice::from_ref(&self.measure)),
-            ("span", self.span.as_slice()),
-            ("from", self.from.as_slice()),
-            ("to", self.to.as_slice()),
-            ("compare", self.compare.as_slice()),
-            ("timezone", self.timezone.as_slice()),
-            ("previous_from", self.previous_from.as_slice()),
-            ("previous_to", self.previous_to.as_slice()),
+        let span = self.span.parameters().map(|(name, value)| (name, value.as_slice()));
+        let own: [(&str, &[String]); 7] = [
             ("by", &self.by),
+            ("filter", &self.filters),
             ("key", &self.keys),
             ("currency", self.currency.as_slice()),
+            ("to_currency", self.to_currency.as_slice()),
             ("dashboard", self.dashboard.as_slice()),
             ("lang", self.lang.as_slice()),
         ];
+        let parameters = [("measure", std::slice::from_ref(&self.measure))].into_iter().chain(span).chain(own);
         let mut pairs = Vec::new();
         for (name, values) in parameters {
             pairs.extend(values.iter().map(|value| format!("{name}={}", encoded(value))));
@@ -181,19 +138,10 @@ fn encoded(value: &str) -> String {
     value.bytes().map(encode).collect()
 }
 
-fn one_line(text: &str) -> String {
-    visible(&text.replace(['\n', '\r', '\t'], " ")).into_owned()
-}
-
 fn heading(answer: &Answer) -> String {
-    let days = |from: &str, to: &str| if from == to { from.to_owned() } else { format!("{from} to {to}") };
-    let Answer { measure, previous, .. } = answer;
-    let unit = answer.currency.as_ref().or(measure.unit.as_ref()).map(|unit| format!(" in {unit}")).unwrap_or_default();
-    let until = previous.until.as_ref().map(|until| format!(" (until {until})")).unwrap_or_default();
-    let (span, earlier) = (days(&answer.from, &answer.to), days(&previous.from, &previous.to));
-    let unfinished = if answer.in_progress { " (not over yet)" } else { "" };
-    let cut = answer.until.as_ref().map_or(unfinished.into(), |until| format!(" (until {until})"));
-    format!("{}{unit}: {span}{cut}, compared with {earlier}{until}", measure.label)
+    let Answer { measure, currency, days, .. } = answer;
+    let unit = currency.as_ref().or(measure.unit.as_ref()).map(|unit| format!(" in {unit}")).unwrap_or_default();
+    format!("{}{unit}: {days}", measure.label)
 }
 
 fn table(answer: &Answer) -> String {
@@ -231,7 +179,7 @@ fn group(group: &Group) -> String {
 
 /// What is to be known of the numbers, and why they are not exact.
 fn notes(answer: &Answer) -> Vec<String> {
-    let (mut notes, quality) = (Vec::new(), &answer.quality);
+    let mut notes = Vec::new();
     // Different values of one column have no row in common.
     let may_overlap =
         |pair: &[Part]| !pair[0].groups.iter().map(|it| &it.name).eq(pair[1].groups.iter().map(|it| &it.name));
@@ -241,36 +189,8 @@ fn notes(answer: &Answer) -> Vec<String> {
     if answer.shared {
         notes.push("note: a distinct value that is in several groups counts in each in part".to_owned());
     }
-    if quality.fallback {
-        let how = if quality.exact { "exact, though " } else { "" };
-        notes.push(format!("{how}a tier is not in normal use; `holdfast status` says which"));
-    }
-    let as_of = quality.as_of.as_ref().map(|as_of| format!(", as of {as_of}")).unwrap_or_default();
-    if !quality.exact {
-        notes.push(format!("not exact{as_of}"));
-    } else if quality.delayed {
-        notes.push(format!("old: exact{as_of}; later rows may be missing. `holdfast status` says why"));
-    }
-    notes.extend(quality.doubts.iter().map(doubt));
+    notes.extend(answer.quality.notes());
     notes
-}
-
-fn doubt(doubt: &Doubt) -> String {
-    let what = match &*doubt.kind {
-        "missing" => "changes are missing",
-        "building" => "numbers are still being built",
-        "unavailable" => "data is unavailable",
-        "not_kept" => "data is no longer kept",
-        "no_rate" => "an exchange rate is missing",
-        "names" => "names may be out of date",
-        "currencies" => "amounts in different currencies are added up",
-        "clocks" => "some days go by another time zone; give the merchant's with --timezone, and its metrics zone_by",
-        "ambiguous" => "the measure's definition can be read in two ways; see `holdfast config check`",
-        other => other,
-    };
-    let end =
-        |word: &str, time: &Option<String>| time.as_ref().map(|time| format!(" {word} {time}")).unwrap_or_default();
-    format!("  {what}{}{}", end("from", &doubt.from), end("until", &doubt.to))
 }
 
 #[cfg(test)]

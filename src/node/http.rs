@@ -32,7 +32,7 @@ use holdfast_gate::serve::visible_http;
 use holdfast_query::alerts::alerts_http;
 use holdfast_query::serve::query_log_http;
 use holdfast_query::serve::{catalog_http, query_http};
-use holdfast_reports::dashboards_http;
+use holdfast_reports::{dashboards_http, measures_http, why_http};
 use holdfast_rpc::caller::Caller;
 use holdfast_rpc::sources_service::ClusterSources;
 use holdfast_runtime::linux_process;
@@ -56,7 +56,10 @@ use holdfast_runtime::server_http::{self, HttpSite, RequestVerdict, ServerLimits
         catalog_http::metrics_catalog,
         dashboards_http::dashboards,
         dashboards_http::dashboard,
-        dashboards_http::why,
+        measures_http::list_measures,
+        measures_http::measures,
+        measures_http::measure_rows,
+        why_http::why,
         explore_http::session,
         query_log_http::queries,
         query_log_http::pin,
@@ -139,7 +142,9 @@ const PAGE_POLICY: &str =
     "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; frame-ancestors 'none'";
 
 /// Of the role query.
-const QUERY_PATHS: [&str; 14] = [
+const QUERY_PATHS: [&str; 16] = [
+    "/api/v1/measures",
+    "/api/v1/measures/rows",
     "/api/v1/dashboards",
     "/api/v1/dashboards/{name}",
     "/api/v1/why",
@@ -239,7 +244,9 @@ fn query_routes(role: Result<QueryRole, Misdirected>, config: &mut web::ServiceC
         .configure(query_http::routes)
         .configure(explore_http::routes)
         .configure(alerts_http::routes)
-        .configure(dashboards_http::routes);
+        .configure(dashboards_http::routes)
+        .configure(measures_http::routes)
+        .configure(why_http::routes);
     config.configure(dashboard_http::routes);
 }
 

@@ -293,7 +293,7 @@ pub fn csv(rows: &RecordBatch, texts: CsvTexts) -> Vec<u8> {
     out
 }
 
-fn write_csv_text(out: &mut Vec<u8>, text: &str, texts: CsvTexts) {
+pub fn write_csv_text(out: &mut Vec<u8>, text: &str, texts: CsvTexts) {
     if texts == CsvTexts::Guarded && is_formula(text) {
         return write_csv_text(out, &format!("'{text}"), texts);
     }

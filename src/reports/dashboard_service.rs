@@ -1,81 +1,42 @@
-//! Runs the queries of a dashboard or an explanation, as any other client would.
+//! Computes a dashboard's tiles beside each other.
 //!
-//! Invariant: a tile that fails does not fail the others. Only a dashboard that the caller may read lends its rights, and never other keys.
+//! Invariant: a tile that fails does not fail the others, and a slow one holds up none that does not share its query.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
-use arrow::array::RecordBatch;
-use futures::stream::{self, StreamExt};
-use holdfast_model::catalog::Catalog;
+use futures::FutureExt;
+use futures::future::{join_all, try_join_all};
 use holdfast_model::label::Label;
-use holdfast_model::work_limit::WorkStep;
-use holdfast_model::zone::Tz;
-use holdfast_rpc::caller::Caller;
-
-use crate::clocks;
-use crate::definition::{Dashboard, Tile, TileKind};
-use crate::document::{
-    DashboardDocument, DashboardEntry, ExplanationDocument, MeasureDocument, SpansDocument, TileProblem,
-};
-use crate::names::{self, NameTable, Unnamed};
-use crate::period::Period;
-use crate::queries::{TileQueries, TileQuery};
-use crate::request::RequestScope;
-use crate::spans::SpanRequest;
-use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
-use crate::tiles::{self, TileAnswer, TileMaker};
-use crate::why::{self, WhyError, WhyQuery};
-use holdfast_query::admission::ClientId;
 use holdfast_query::engine::answer_bytes;
-use holdfast_query::measures::source::{MeasureSource, SourceClocks};
-use holdfast_query::measures::{Measure, Measures};
-use holdfast_query::quality::Quality;
-use holdfast_query::relational::budget::allow;
-use holdfast_query::serve::offload_service::on_thread;
-use holdfast_query::serve::query_service::{QueryRequest, QueryService};
-use holdfast_query::sql::builder::SqlSelect;
-use holdfast_query::sql::built_query::BuiltQuery;
-use holdfast_query::subscriptions::Reads;
+use holdfast_query::measures::Measure;
 use holdfast_query::{QueryError, text};
 
-/// Few enough that two dashboards of one client are no flood.
-const QUERIES_AT_ONCE: usize = 8;
-/// The search for causes takes about so many times the memory of its rows.
-const SEARCH_FACTOR: usize = 4;
+use crate::definition::Dashboard;
+use crate::document::{
+    DashboardDocument, DashboardEntry, MeasureDocument, ShownColumn, ShownFilter, ShownValue, SpansDocument,
+    TileContent, TileDocument, TileProblem,
+};
+use crate::filter::RowFilter;
+use crate::names::{self, Unnamed, column_label};
+use crate::queries::{QueryPlace, TileAnswer, TileQueries, TileQuery};
+use crate::request::RequestScope;
+use crate::request_service::TABLE_FACTOR;
+use crate::rights::MeasureRights;
+use crate::run_service::ReportRun;
+use crate::spans::{Comparison, SpanRequest};
+use crate::tile::{ScopedTile, Tile, TileFitting, TileKind};
+use crate::tile_quality::TileQuality;
+use crate::tiles::{self, TileMaker};
+use crate::why;
 
-/// The queries for one document.
-pub struct DashboardRun<'a> {
-    pub service: &'a QueryService,
-    pub catalog: &'a Arc<Catalog>,
-    pub measures: &'a Measures,
-    pub client: ClientId,
-    /// With the dashboard's rights, if there is one.
-    pub caller: Arc<Caller>,
-    pub is_of_dashboard: bool,
-    pub language: &'a str,
-    /// That whose days it shows. `None`: the cluster's, or each row's own.
-    pub zone: Option<Tz>,
-    /// Of all its queries together.
-    pub deadline: Instant,
-    pub reads: RefCell<Reads>,
-}
-
-/// Which windows a missing row may change.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RowReach {
-    OwnWindow,
-    /// Those up to a day away, by other clocks.
-    NearbyWindows,
-    AnyTime,
-}
-
-impl RowReach {
-    fn for_measures(self, measures: &[Measure]) -> Self {
-        if measures.iter().any(|measure| measure.formula.looks_back()) { Self::AnyTime } else { self }
-    }
+/// Hears of a dashboard's parts as they are ready.
+pub trait DashboardListener {
+    /// All its tiles are pending.
+    fn outline(&self, outline: &DashboardDocument);
+    fn tile(&self, tile: &TileDocument);
+    /// What the caller is told of a tile's failure.
+    fn problem(&self, error: QueryError) -> TileProblem;
 }
 
 pub fn entry(dashboard: &Dashboard, language: &str) -> DashboardEntry {
@@ -85,98 +46,12 @@ pub fn entry(dashboard: &Dashboard, language: &str) -> DashboardEntry {
     }
 }
 
-impl DashboardRun<'_> {
-    pub fn period(&self, request: &SpanRequest, measures: &[&Measure]) -> Result<Period, String> {
-        let calendar = self.catalog.calendar();
-        let now_us = self.service.now_ms() * 1_000;
-        let now_us = self.zone.map_or(now_us, |zone| calendar.as_in(zone, now_us));
-        let mut period = Period::new(request, measures, calendar, now_us)?;
-        period.zone = clocks::other_than_clusters(self.zone, self.catalog);
-        Ok(period)
-    }
-
-    fn reach(&self, sources: &[&MeasureSource]) -> RowReach {
-        let shifts_times = self.zone.is_some() || sources.iter().any(|source| source.clocks == SourceClocks::Own);
-        if shifts_times { RowReach::NearbyWindows } else { RowReach::OwnWindow }
-    }
-
-    /// Adds the doubts that follow from the definitions, whatever the rows are.
-    fn judge(&self, measures: &[&Measure], sources: &[&MeasureSource], quality: &mut TileQuality) {
-        if clocks::differ(sources, self.zone, self.catalog) {
-            quality.add(DoubtKind::Clocks, ALL_TIME);
+impl ReportRun<'_> {
+    pub fn fitting(&self) -> TileFitting<'_> {
+        TileFitting {
+            rates: self.measures.rates.as_ref(),
+            may_read_rows: self.caller.has_list() || self.caller.sees_rows,
         }
-        if measures.iter().any(|measure| measure.is_ambiguous()) {
-            quality.add(DoubtKind::Ambiguous, ALL_TIME);
-        }
-    }
-
-    /// It gives up the client's turn, which the next query needs.
-    async fn ask(&self, select: SqlSelect, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
-        let built = Arc::new(BuiltQuery::new(select));
-        let request = QueryRequest::of_built(&built, self.client);
-        let result = self.service.answer_by(request, caller, self.deadline).await;
-        match &result {
-            Ok(result) => self.reads.borrow_mut().extend(&result.reads),
-            Err(_) => self.reads.borrow_mut().retry(),
-        }
-        result.map(|result| (result.rows, result.quality))
-    }
-
-    async fn answer(&self, select: SqlSelect, reach: RowReach) -> Result<TileAnswer, QueryError> {
-        // The route has checked the measures. In another zone they may read rows, which the caller itself may not.
-        let (rows, mut quality) = self.ask(select, &Arc::new(self.caller.for_dashboard())).await?;
-        quality.affects_all_times |= reach == RowReach::AnyTime;
-        // Without that list any decimal is taken for an amount, also a weight.
-        if self.catalog.money().amounts.is_some() {
-            quality.doubt_added_currencies();
-        }
-        // Of some table nothing could be read. Sales less no refunds would look like a number.
-        if quality.as_of_ms.is_none() && !quality.exact {
-            return Err(QueryError::QualityNotMet(quality.first_reason()));
-        }
-        let quality = TileQuality::of(&quality, self.catalog.calendar(), reach != RowReach::OwnWindow);
-        Ok(TileAnswer { rows, quality, has_only_top_groups: false })
-    }
-
-    async fn tile_answer(&self, query: &TileQuery, reach: RowReach) -> Result<TileAnswer, QueryError> {
-        let reach = match query {
-            TileQuery::Totals(request) | TileQuery::Groups(request, _) | TileQuery::Series(request) => {
-                reach.for_measures(&request.measures)
-            }
-            TileQuery::Other(_) => reach,
-        };
-        let answer = self.answer(query.select(), reach).await;
-        let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups()).flatten();
-        let Some(top) = top else { return answer };
-        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(top, reach)).await? })
-    }
-
-    /// Where names cannot be read, the ids stay. Gives the quality of the others, by their column.
-    async fn name(&self, shown: Vec<Unnamed<'_>>) -> BTreeMap<String, TileQuality> {
-        let mut found = BTreeMap::new();
-        let mut qualities = BTreeMap::new();
-        for (source, ids) in names::wanted(&shown, self.catalog) {
-            let Ok(table) = NameTable::new(source, self.catalog) else { continue };
-            let Some(select) = table.query(&ids) else { continue };
-            // The ids are from the caller's own rows.
-            let only = self.caller.only.clone().filter(|_| table.has_owner || !self.is_of_dashboard);
-            let caller = Arc::new(Caller { only, ..Caller::clone(&self.caller) });
-            if let Ok((rows, quality)) = self.ask(select, &caller).await
-                && rows.num_rows() > 0
-            {
-                found.insert(source, rows);
-                qualities.insert(source, TileQuality::of_names(&quality, self.catalog.calendar()));
-            }
-        }
-        let of_column = |column: &str| qualities.get(self.catalog.presentation().dimension(column)?.names.as_deref()?);
-        let by_column =
-            shown.iter().filter_map(|it| Some((it.column.to_owned(), of_column(it.column)?.clone()))).collect();
-        names::label(shown, &found, self.catalog, self.language);
-        by_column
-    }
-
-    pub fn fit(&self, measure: &Measure, scope: &RequestScope) -> Measure {
-        scope.fit(measure, &[], self.measures.rates.as_ref()).unwrap_or_else(|| measure.clone())
     }
 
     /// A ranking of merchants says nothing to one of them.
@@ -186,34 +61,98 @@ impl DashboardRun<'_> {
             || measure.sources()[0].owner.as_ref() != Some(by)
     }
 
+    /// `span`: that of `scope`.
+    pub fn scoped_tiles(
+        &self,
+        dashboard: &Dashboard,
+        span: &SpanRequest,
+        scope: &RequestScope,
+    ) -> Result<Vec<ScopedTile>, String> {
+        // Chosen days are a match only for the dashboard's span.
+        let comparison =
+            if matches!(span.comparison, Comparison::Days(_)) { Comparison::Previous } else { span.comparison.clone() };
+        let scoped = |(index, tile): (usize, &Tile)| {
+            let own = SpanRequest {
+                span: tile.span.clone(),
+                days: None,
+                comparison: comparison.clone(),
+                grain: None,
+                ..*span
+            };
+            let period =
+                if tile.span.is_some() { self.period(&own, &dashboard.measures())? } else { scope.period.clone() };
+            Ok(self.fitting().fit(index, tile, scope.with_period(period)))
+        };
+        dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).enumerate().map(scoped).collect()
+    }
+
+    fn maker<'a>(&'a self, queries: &'a [TileQuery]) -> TileMaker<'a> {
+        let most_rows = self.service.settings().rows_limit;
+        TileMaker { catalog: self.catalog, language: self.language, timezone: self.timezone(), queries, most_rows }
+    }
+
     pub async fn dashboard(
         &self,
         dashboard: &Dashboard,
         scope: &RequestScope,
-        problem: &dyn Fn(QueryError) -> TileProblem,
+        tiles: Vec<ScopedTile>,
+        listener: &dyn DashboardListener,
     ) -> DashboardDocument {
-        let period = &scope.period;
-        let fitted = |tile: &Tile| Tile { kind: tile.kind.with_measures(|it| self.fit(it, scope)), ..tile.clone() };
-        let shown: Vec<_> = dashboard.tiles.iter().filter(|tile| self.is_shown(tile)).map(fitted).collect();
-        let queries = TileQueries::new(&shown, scope, self.catalog);
-        let reach = self.reach(&dashboard.sources());
-        let answers = stream::iter(&queries.queries).map(|query| self.tile_answer(query, reach));
-        let answers: Vec<_> = answers.buffered(QUERIES_AT_ONCE).collect().await;
-        let maker = TileMaker { period, catalog: self.catalog, language: self.language, answers: &answers, problem };
-        let mut tiles: Vec<_> = queries.tiles.iter().map(|(tile, places)| maker.tile(tile, places)).collect();
-        let of_names = self.name(tiles.iter_mut().flat_map(tiles::unnamed).collect()).await;
-        for (tile, (Tile { kind, .. }, _)) in tiles.iter_mut().zip(&queries.tiles) {
-            self.judge(&Vec::from_iter(kind.measures().iter().map(|it| &**it)), &kind.sources(), &mut tile.quality);
-            if matches!(kind, TileKind::Rows { source, columns, .. } if source.misread_rows(columns).is_some()) {
-                tile.quality.add(DoubtKind::Ambiguous, ALL_TIME);
+        let mut all = TileQueries::default();
+        let places: Vec<_> = tiles.iter().map(|it| all.add_tile(&it.tile, &it.scope, self.catalog)).collect();
+        let queries: Arc<[TileQuery]> = all.queries.into();
+        let pending = tiles.iter().map(|tile| self.maker(&queries).pending(tile)).collect();
+        let mut document = self.outline(dashboard, scope, pending);
+        listener.outline(&document);
+        let answers: Vec<_> = queries.iter().map(|query| self.answer_to(query).boxed_local().shared()).collect();
+        let finished = tiles.into_iter().zip(places).zip(&mut document.tiles).map(async |((scoped, places), tile)| {
+            let made = async {
+                let own = try_join_all(places.iter().map(|place| answers[place.query].clone())).await?;
+                self.fill(tile, AnsweredTile { scoped, places, answers: own, queries: queries.clone() }).await
+            };
+            if let Err(error) = made.await {
+                tile.content = TileContent::Failed { problem: listener.problem(error) };
             }
-            let shown: Vec<_> = tiles::unnamed(tile).iter().filter_map(|it| of_names.get(it.column)).collect();
-            shown.into_iter().for_each(|quality| tile.quality.merge(quality));
+            listener.tile(tile);
+        });
+        join_all(finished).await;
+        label_filters(&mut document);
+        document
+    }
+
+    async fn fill(&self, tile: &mut TileDocument, answered: AnsweredTile) -> Result<(), QueryError> {
+        let kind = answered.scoped.tile.kind.clone();
+        let bytes: usize = answered.answers.iter().map(|answer| answer_bytes(&answer.rows)).sum();
+        let catalog = self.catalog.clone();
+        let language = self.language.to_owned();
+        let timezone = self.timezone().to_owned();
+        let most_rows = self.service.settings().rows_limit;
+        let made = self.compute(bytes * TABLE_FACTOR, move || {
+            let AnsweredTile { scoped, places, answers, queries } = answered;
+            let maker =
+                TileMaker { catalog: &catalog, language: &language, timezone: &timezone, queries: &queries, most_rows };
+            maker.content(&scoped, &places, &answers)
+        });
+        let (mut quality, content): (TileQuality, _) = made.await??;
+        tile.content = content;
+        self.name(tiles::unnamed(tile)).await.iter().for_each(|names| quality.merge(names));
+        kind.measures_and_goal().for_each(|measure| self.judge(measure, &mut quality));
+        match &kind {
+            TileKind::Rows { source, columns, .. } => self.judge_rows(source, columns, &mut quality),
+            _ => self.judge_clocks(&kind.sources(), &mut quality),
         }
+        tile.quality = quality;
+        Ok(())
+    }
+
+    fn outline(&self, dashboard: &Dashboard, scope: &RequestScope, tiles: Vec<TileDocument>) -> DashboardDocument {
+        let period = &scope.period;
+        let rights = MeasureRights::new(&self.caller, self.catalog);
         let described = |measure: &Measure| {
             let explains = measure.formula.can_be_split()
                 && !why::usual_columns(measure, Some(&dashboard.why), &self.caller).is_empty();
-            MeasureDocument::of(measure, self.language, explains)
+            let has_rows = rights.may_see_rows(measure);
+            MeasureDocument { has_rows, ..MeasureDocument::of(measure, self.language, explains) }
         };
         let refused = dashboard.tiles.iter().filter_map(|tile| match &tile.kind {
             TileKind::Refused { name, .. } => Some(MeasureDocument::named(name)),
@@ -222,44 +161,49 @@ impl DashboardRun<'_> {
         let measures = dashboard.measures().into_iter().map(described).chain(refused);
         DashboardDocument {
             entry: entry(dashboard, self.language),
-            timezone: self.zone.map_or(period.calendar.name(), |zone| zone.name()).to_owned(),
+            timezone: self.timezone().to_owned(),
             today: text::day(period.today),
             spans: SpansDocument::of(period),
             grain: period.grain.as_str(),
             grains: period.grains.iter().map(|grain| grain.as_str()).collect(),
             measures: measures.map(|measure| (measure.name.clone(), measure)).collect(),
+            filterable: dashboard.columns().iter().map(|column| self.shown_column(&column.name)).collect(),
+            filters: scope.filters.iter().map(|filter| self.shown_filter(filter)).collect(),
             tiles,
         }
     }
 
-    /// The search goes over all groups of the answer, so it is no work for a worker.
-    async fn causes(&self, query: &WhyQuery<'_>, answer: TileAnswer) -> Result<ExplanationDocument, WhyError> {
-        let measure = query.measure.clone();
-        let scope = query.scope.clone();
-        let columns: Vec<String> = query.columns.iter().map(|it| it.to_string()).collect();
-        let currency = query.currency.map(str::to_owned);
-        let catalog = self.catalog.clone();
-        let language = self.language.to_owned();
-        let share = self.service.pools.share(self.client, &self.caller);
-        let search = on_thread(&share, move |limit| {
-            allow(&**limit, WorkStep::Holding(answer_bytes(&answer.rows) * SEARCH_FACTOR))?;
-            let columns = columns.iter().map(String::as_str).collect();
-            let query = WhyQuery { measure: &measure, columns, scope: &scope, currency: currency.as_deref() };
-            query.document(answer, &catalog, &language)
-        });
-        self.service.by_deadline(self.deadline, search).await?
+    pub fn shown_column(&self, name: &str) -> ShownColumn {
+        ShownColumn { name: name.to_owned(), label: column_label(name, self.catalog, self.language), format: None }
     }
 
-    pub async fn explanation(&self, query: WhyQuery<'_>) -> Result<ExplanationDocument, WhyError> {
-        let sources: Vec<_> = query.measure.sources().into_iter().map(|source| &**source).collect();
-        let mut answer =
-            self.answer(query.select(), self.reach(&sources).for_measures(std::slice::from_ref(query.measure))).await?;
-        self.judge(&[query.measure], &sources, &mut answer.quality);
-        let mut document = self.causes(&query, answer).await?;
-        let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);
-        let shown = groups
-            .filter_map(|it| Some(Unnamed { column: &it.name, value: it.value.clone()?, label: &mut it.value_label }));
-        self.name(shown.collect()).await.values().for_each(|quality| document.quality.merge(quality));
-        Ok(document)
+    /// No name is looked up: the caller could ask for that of any id.
+    fn shown_filter(&self, filter: &RowFilter) -> ShownFilter {
+        let ShownColumn { name, label, .. } = self.shown_column(&filter.column.name);
+        let written = filter.chosen().iter().map(|value| value.as_ref().map(|it| it.written.clone()));
+        let mut values: Vec<_> = written.map(|value| ShownValue { value, label: None }).collect();
+        let shown = values
+            .iter_mut()
+            .filter_map(|it| Some(Unnamed { column: &name, value: it.value.clone()?, label: &mut it.label }));
+        names::label(shown.collect(), &BTreeMap::new(), self.catalog, self.language);
+        ShownFilter { name, label, values }
+    }
+}
+
+struct AnsweredTile {
+    scoped: ScopedTile,
+    places: Vec<QueryPlace>,
+    /// One for each place.
+    answers: Vec<TileAnswer>,
+    queries: Arc<[TileQuery]>,
+}
+
+/// A filter's value gets the name that a tile shows for it.
+fn label_filters(document: &mut DashboardDocument) {
+    for shown in document.tiles.iter_mut().filter(|tile| tile.by.is_some()).flat_map(tiles::unnamed) {
+        let filters = document.filters.iter_mut().filter(|filter| filter.name.eq_ignore_ascii_case(shown.column));
+        for own in filters.flat_map(|it| &mut it.values).filter(|it| it.value.as_ref() == Some(&shown.value)) {
+            own.label = own.label.take().or_else(|| shown.label.clone());
+        }
     }
 }

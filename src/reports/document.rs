@@ -1,4 +1,4 @@
-//! Dashboards and explanations as JSON.
+//! Dashboards, answers to requests, and explanations as JSON.
 //!
 //! Invariant: amounts are texts with all their digits, and null where they are not known. Days are in the document's `timezone`.
 
@@ -35,7 +35,115 @@ pub struct DashboardDocument {
     pub grain: &'static str,
     pub grains: Vec<&'static str>,
     pub measures: BTreeMap<String, MeasureDocument>,
+    /// The columns that `filter` may name.
+    pub filterable: Vec<ShownColumn>,
+    pub filters: Vec<ShownFilter>,
     pub tiles: Vec<TileDocument>,
+}
+
+#[derive(Debug, Clone, Hash, Serialize, ToSchema)]
+pub struct ShownFilter {
+    pub name: String,
+    pub label: String,
+    pub values: Vec<ShownValue>,
+}
+
+#[derive(Debug, Clone, Hash, Serialize, ToSchema)]
+pub struct ShownValue {
+    pub value: Option<String>,
+    pub label: Option<String>,
+}
+
+/// The days of a request, or of a tile that has its own. Both days of a span are included.
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct PeriodDocument {
+    pub timezone: String,
+    pub today: String,
+    pub from: String,
+    pub to: String,
+    /// The span is not over.
+    pub in_progress: bool,
+    /// A local time. `compared` stops then, and `previous` at the previous span's.
+    pub until: Option<String>,
+    pub previous: Option<PreviousSpan>,
+    pub grain: Option<&'static str>,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct MeasureAnswer {
+    #[serde(flatten)]
+    pub period: PeriodDocument,
+    pub by: Vec<ShownColumn>,
+    pub measures: Vec<AnsweredMeasure>,
+    pub rows: Vec<MeasureRow>,
+    /// On all pages.
+    pub row_count: usize,
+    /// There is a next page.
+    pub more: bool,
+    /// Of all measures, and of the names of groups.
+    pub quality: TileQuality,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct AnsweredMeasure {
+    #[serde(flatten)]
+    pub measure: MeasureDocument,
+    pub quality: TileQuality,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct MeasureRow {
+    /// Its first day, or its local time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<String>,
+    /// The one in the same place of the previous span.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_window: Option<String>,
+    pub groups: Vec<ShownValue>,
+    /// Measures whose currencies are shown apart have a row for each. The others are in the row without one.
+    pub currency: Option<String>,
+    /// For each measure.
+    pub values: Vec<MeasureCell>,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct MeasureCell {
+    pub currency: Option<String>,
+    pub value: Option<String>,
+    /// The value up to `until`. The change is from `previous` to this. Null for a window that is not over.
+    pub compared: Option<String>,
+    pub previous: Option<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MeasureList {
+    pub measures: Vec<ListedMeasure>,
+    /// Whether a request may name a `currency`.
+    pub currencies: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ListedMeasure {
+    #[serde(flatten)]
+    pub measure: MeasureDocument,
+    /// Null if it has none, or several.
+    pub currency: Option<String>,
+    /// For groups and filters.
+    pub columns: Vec<ShownColumn>,
+    pub grains: Vec<&'static str>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RowsAnswer {
+    pub timezone: String,
+    /// The measure is computed from these sets of rows.
+    pub sources: Vec<String>,
+    /// The place of this one among them.
+    pub source: usize,
+    pub columns: Vec<ShownColumn>,
+    pub rows: Vec<ShownRow>,
+    pub more: bool,
+    pub quality: TileQuality,
 }
 
 /// Both days of a span are included.
@@ -59,29 +167,77 @@ pub struct PreviousSpan {
 
 #[derive(Debug, Hash, Serialize, ToSchema)]
 pub struct TileDocument {
-    /// figure, series, breakdown, ranking, funnel, cohorts or rows.
+    /// figure, series, breakdown, ranking, table, funnel, cohorts, rows or section.
     pub kind: &'static str,
+    /// For the parameter `tile`.
+    pub index: usize,
     pub title: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub measure: Option<String>,
+    /// Of a table or a series.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub measures: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<ShownColumn>,
+    /// The filtered columns that its rows lack.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unfiltered: Vec<String>,
+    /// If it has its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub span: Option<PeriodDocument>,
+    /// Of a table or of rows.
+    #[serde(flatten)]
+    pub page: Option<PageDocument>,
     pub quality: TileQuality,
     #[serde(flatten)]
     pub content: TileContent,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct PageDocument {
+    pub offset: usize,
+    pub limit: usize,
+    pub order: Option<String>,
 }
 
 /// `sets` has one entry, or one for each currency.
 #[derive(Debug, Hash, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum TileContent {
-    Figure { sets: Vec<FigureSet> },
-    Series { times: Vec<String>, previous_times: Vec<String>, sets: Vec<SeriesSet> },
-    Groups { sets: Vec<GroupsSet> },
-    Funnel { steps: Vec<FunnelStep> },
-    Cohorts { cohorts: Vec<Cohort> },
-    Rows { columns: Vec<ShownColumn>, rows: Vec<ShownRow>, more: bool },
-    Failed { problem: TileProblem },
+    Figure {
+        sets: Vec<FigureSet>,
+    },
+    Series {
+        times: Vec<String>,
+        previous_times: Vec<String>,
+        sets: Vec<SeriesSet>,
+    },
+    Groups {
+        sets: Vec<GroupsSet>,
+    },
+    Funnel {
+        steps: Vec<FunnelStep>,
+    },
+    Cohorts {
+        cohorts: Vec<Cohort>,
+    },
+    Rows {
+        columns: Vec<ShownColumn>,
+        rows: Vec<ShownRow>,
+        more: bool,
+    },
+    Failed {
+        problem: TileProblem,
+    },
+    Table {
+        rows: Vec<MeasureRow>,
+        row_count: usize,
+    },
+    /// Only in the event `outline`.
+    Pending {
+        pending: bool,
+    },
+    Section {},
 }
 
 #[derive(Debug, Hash, Serialize, ToSchema)]
@@ -91,13 +247,35 @@ pub struct FigureSet {
     /// The value up to `until`. The change is from `previous` to this.
     pub compared: Option<String>,
     pub previous: Option<String>,
+    #[serde(flatten)]
+    pub goal: Option<ShownGoal>,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct ShownGoal {
+    /// Null if it is not known for this currency or these filters.
+    pub goal: Option<String>,
 }
 
 #[derive(Debug, Hash, Serialize, ToSchema)]
 pub struct SeriesSet {
     pub currency: Option<String>,
+    /// Of the first measure, for all groups.
     pub values: Vec<Option<String>>,
     pub previous: Vec<Option<String>>,
+    /// One for each of several measures, or for each of the largest groups.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<SeriesLine>,
+}
+
+#[derive(Debug, Hash, Serialize, ToSchema)]
+pub struct SeriesLine {
+    pub measure: String,
+    pub value: Option<String>,
+    pub label: Option<String>,
+    /// It is the sum of the groups that have no line.
+    pub rest: bool,
+    pub values: Vec<Option<String>>,
 }
 
 #[derive(Debug, Hash, Serialize, ToSchema)]
@@ -136,7 +314,7 @@ pub struct Cohort {
     pub returned: Vec<String>,
 }
 
-#[derive(Debug, Hash, Serialize, ToSchema)]
+#[derive(Debug, Clone, Hash, Serialize, ToSchema)]
 pub struct ShownColumn {
     pub name: String,
     pub label: String,
@@ -156,6 +334,9 @@ pub struct TileProblem {
     pub code: &'static str,
     /// For operators. Null for a token with a list.
     pub detail: Option<String>,
+    /// Of HTTP, for a request that is only for this tile.
+    #[serde(skip)]
+    pub status: u16,
 }
 
 /// `causes` and `rest` add up to `change`, exactly.
@@ -211,6 +392,22 @@ impl SpansDocument {
             until: period.cuts_us.map(|cuts_us| period.local_minute(cuts_us[span])),
         });
         Self { from, to, in_progress: period.spans[AFTER].end > period.today, until, previous }
+    }
+}
+
+impl PeriodDocument {
+    pub(super) fn of(period: &Period, timezone: &str, is_by_window: bool) -> Self {
+        let SpansDocument { from, to, in_progress, until, previous } = SpansDocument::of(period);
+        Self {
+            timezone: timezone.to_owned(),
+            today: text::day(period.today),
+            from,
+            to,
+            in_progress,
+            until,
+            previous: period.is_compared().then_some(previous),
+            grain: is_by_window.then(|| period.grain.as_str()),
+        }
     }
 }
 

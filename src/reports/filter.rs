@@ -10,10 +10,12 @@ use holdfast_query::sql::builder::{SqlExpr, all_of, boolean, column, number, tex
 use crate::tile_quality::parse_day;
 
 const MOST_DIGITS: usize = 28;
+/// In all filters of a request.
+pub const MOST_VALUES: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowFilter {
-    pub column: String,
+    pub column: Dimension,
     pub test: FilterTest,
 }
 
@@ -31,7 +33,10 @@ pub enum FilterTest {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FilterValue(SqlExpr);
+pub struct FilterValue {
+    pub written: String,
+    leaf: SqlExpr,
+}
 
 impl FilterValue {
     /// `written`: as answers have it.
@@ -47,29 +52,63 @@ impl FilterValue {
             ),
             _ => (Some(text(written)), "a text"),
         };
-        value.map(Self).ok_or_else(|| format!("a filter on '{}' needs {needed}, not '{written}'", column.name))
+        value
+            .map(|leaf| Self { written: written.to_owned(), leaf })
+            .ok_or_else(|| format!("a filter on '{}' needs {needed}, not '{written}'", column.name))
     }
 }
 
-fn is_decimal(written: &str) -> bool {
+pub fn is_decimal(written: &str) -> bool {
     let unsigned = written.strip_prefix('-').unwrap_or(written);
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     unsigned.len() <= MOST_DIGITS && unsigned.splitn(2, '.').all(is_digits)
 }
 
+/// Do the values of one mean the same in the other?
+pub fn are_alike(one: &Dimension, other: &Dimension) -> bool {
+    let is_number = |it: &Dimension| matches!(it.data_type, DataType::Int64 | DataType::Decimal128(..));
+    one.data_type == other.data_type || is_number(one) && is_number(other)
+}
+
+/// Of an address: `channel:app`, or `channel` for null. Values of one column are alternatives.
+pub fn from_pairs<'a>(
+    pairs: impl IntoIterator<Item = &'a str>,
+    find: impl Fn(&str) -> Result<Dimension, String>,
+) -> Result<Vec<RowFilter>, String> {
+    let mut filters: Vec<RowFilter> = Vec::new();
+    for (count, pair) in pairs.into_iter().enumerate() {
+        if count == MOST_VALUES {
+            return Err(format!("at most {MOST_VALUES} of `filter`"));
+        }
+        let (name, written) = pair.split_once(':').map_or((pair, None), |(name, value)| (name, Some(value)));
+        let column = find(name)?;
+        let value = written.map(|written| FilterValue::new(written, &column)).transpose()?;
+        match filters.iter_mut().find(|it| it.column == column) {
+            Some(RowFilter { test: FilterTest::In(values), .. }) => values.push(value),
+            _ => filters.push(RowFilter { column, test: FilterTest::In(vec![value]) }),
+        }
+    }
+    Ok(filters)
+}
+
 impl RowFilter {
+    /// Those that alone pass, if it names them.
+    pub fn chosen(&self) -> &[Option<FilterValue>] {
+        if let FilterTest::In(values) = &self.test { values } else { &[] }
+    }
+
     pub fn condition(&self) -> SqlExpr {
-        let own = || column(&self.column);
+        let own = || column(&self.column.name);
         let among = |values: &[Option<FilterValue>]| {
-            let listed = own().among(values.iter().flatten().map(|value| value.0.clone()));
+            let listed = own().among(values.iter().flatten().map(|value| value.leaf.clone()));
             if values.contains(&None) { listed.or(own().missing()) } else { listed }
         };
         match &self.test {
             FilterTest::In(values) => among(values),
             FilterTest::NotIn(values) => among(values).untrue(),
             FilterTest::Between { from, to } => {
-                let from = from.iter().map(|from| own().at_least(from.0.clone()));
-                all_of(from.chain(to.iter().map(|to| own().at_most(to.0.clone())))).unwrap_or_else(|| boolean(true))
+                let from = from.iter().map(|from| own().at_least(from.leaf.clone()));
+                all_of(from.chain(to.iter().map(|to| own().at_most(to.leaf.clone())))).unwrap_or_else(|| boolean(true))
             }
         }
     }

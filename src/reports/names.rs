@@ -52,7 +52,7 @@ impl NameTable {
     }
 
     /// The id, and its least and greatest name. `None`: no id can be a key.
-    pub fn query(&self, ids: &BTreeSet<String>) -> Option<SqlSelect> {
+    pub fn query(&self, ids: &[String]) -> Option<SqlSelect> {
         let value = |id: &String| if self.is_key_int { id.parse::<i64>().ok().map(number) } else { Some(text(id)) };
         let values: Vec<_> = ids.iter().filter_map(value).collect();
         // Reads only these ids, whatever the collation. Another spelling may be another merchant's.
@@ -81,15 +81,22 @@ pub fn wanted<'a>(shown: &[Unnamed<'_>], catalog: &'a Catalog) -> BTreeMap<&'a s
     wanted
 }
 
-/// `found`: the answers to `NameTable::query`.
-pub fn label(shown: Vec<Unnamed<'_>>, found: &BTreeMap<&str, RecordBatch>, catalog: &Catalog, language: &str) {
+/// The names of ids.
+pub type Names = BTreeMap<String, String>;
+
+/// Of the answer to `NameTable::query`.
+pub fn read(rows: &RecordBatch) -> impl Iterator<Item = (String, String)> {
+    (0..rows.num_rows()).filter_map(|row| {
+        let [id, lowest, highest] = [0, 1, 2].map(|column| text_of(rows.column(column), row));
+        id.zip(lowest.filter(|name| Some(name) == highest.as_ref()))
+    })
+}
+
+/// `found`: by the `names` of their dimension.
+pub fn label(shown: Vec<Unnamed<'_>>, found: &BTreeMap<&str, Names>, catalog: &Catalog, language: &str) {
     for Unnamed { column, value, label } in shown {
         let Some(dimension) = catalog.presentation().dimension(column) else { continue };
-        let looked_up = || {
-            let rows = found.get(dimension.names.as_deref()?)?;
-            let row = (0..rows.num_rows()).find(|row| text_of(rows.column(0), *row).as_ref() == Some(&value))?;
-            text_of(rows.column(1), row).filter(|name| Some(name) == text_of(rows.column(2), row).as_ref())
-        };
+        let looked_up = || found.get(dimension.names.as_deref()?)?.get(&value).cloned();
         let alike = || dimension.values.iter().find(|(known, _)| catalog.collation().compare(known, &value).is_eq());
         let own = dimension
             .values

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a span that is not over is compared only as far as its hours or days have ended, with as much of the previous one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use holdfast_model::block::Day;
@@ -20,6 +21,7 @@ use holdfast_query::text;
 const LIKE_LENGTHS: u32 = 3;
 /// A longer span is compared by whole days: its hours would be many, and matter little.
 const MOST_DAYS_BY_HOUR: Day = 14;
+const MOST_DAYS_BY_MINUTE: Day = 2;
 /// Each with the most days that it is the default for, and that it is offered for.
 const GRAINS: [(WindowKind, Day, Day); 4] = [
     (WindowKind::Hour, 2, 14),
@@ -32,14 +34,14 @@ pub const BEFORE: usize = 0;
 pub const AFTER: usize = 1;
 pub const WHOLE: usize = 2;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Period {
     pub calendar: Calendar,
     /// The merchant's, if its clocks are not the cluster's. All times here are then shown as the windows of `zone_by` are.
     pub zone: Option<Tz>,
     pub now_us: i64,
     pub today: Day,
-    /// The previous span, and the one that is asked for.
+    /// The previous span, which is empty if nothing is compared, and the one that is asked for.
     pub spans: [Range<Day>; 2],
     /// They are compared only until then.
     pub cuts_us: Option<[i64; 2]>,
@@ -65,6 +67,7 @@ impl Period {
             Comparison::Previous if unit != WindowKind::Day => {
                 windows.fold(days.start, |start, _| earlier(start))..days.start
             }
+            Comparison::Nothing => request.compared_with(&days),
             _ => whole(request.compared_with(&days)),
         };
         // Spans of other lengths have no same point.
@@ -84,7 +87,8 @@ impl Period {
         let usual = offered.iter().find(|(_, most, _)| count <= *most).or(offered.last()).map_or(unit, |it| it.0);
         let grains: Vec<_> = offered.into_iter().map(|(grain, ..)| grain).collect();
         let grain = request.grain.unwrap_or(usual);
-        if request.grain.is_some() && !grains.contains(&grain) {
+        let has_minutes = has(&WindowKind::Minute) && count.max(previous.end - previous.start) <= MOST_DAYS_BY_MINUTE;
+        if request.grain.is_some() && !grains.contains(&grain) && !(grain == WindowKind::Minute && has_minutes) {
             let known = grains.iter().map(|it| it.as_str()).collect::<Vec<_>>().join(", ");
             return Err(format!("for this span `grain` is one of {known}"));
         }
@@ -101,6 +105,30 @@ impl Period {
             grains,
             week_start,
         })
+    }
+
+    /// Fails if a measure that lacks days has made a span longer than `request` says.
+    pub fn check_is_as_asked(&self, request: &SpanRequest) -> Result<(), String> {
+        let days = request.days_on(self.today)?;
+        let is_previous =
+            request.comparison == Comparison::Previous || self.spans[BEFORE] == request.compared_with(&days);
+        match days == self.spans[AFTER] && is_previous {
+            true => Ok(()),
+            false => Err(format!(
+                "a measure has only whole {0}s: ask for whole {0}s, or give its metric days",
+                self.unit.as_str()
+            )),
+        }
+    }
+
+    pub fn is_compared(&self) -> bool {
+        !self.spans[BEFORE].is_empty()
+    }
+
+    /// Without the previous span.
+    pub fn alone(&self) -> Self {
+        let days = self.spans[AFTER].clone();
+        Self { spans: [days.start..days.start, days], ..self.uncut() }
     }
 
     /// From the first day of either span to the last.
@@ -120,13 +148,13 @@ impl Period {
         let moments = measures.iter().any(|it| it.formula.has_level()).then(|| {
             let of_span = |span| if is_by_window { self.windows(span) } else { vec![self.instants(span)] };
             let moments = |span| of_span(span).into_iter().filter_map(move |window| self.moment(span, window));
-            self.distinct_spans().flat_map(moments).collect()
+            self.distinct_spans().filter(|span| *span != BEFORE || self.is_compared()).flat_map(moments).collect()
         });
         MeasureSelect::new(measures, grain, QueryTimes { moments, ..self.times_of(self.all_days()) })
     }
 
     /// At which levels are taken for these times. `None`: they have not begun.
-    fn moment(&self, span: usize, times: Range<i64>) -> Option<Moment> {
+    pub fn moment(&self, span: usize, times: Range<i64>) -> Option<Moment> {
         let end_us = times.end.min(self.calendar.day_start(self.today + 1));
         let last_day = self.calendar.day_of(times.start.max(end_us - 1));
         let is_now = times.contains(&self.now_us);
@@ -141,7 +169,7 @@ impl Period {
         }
     }
 
-    fn windows(&self, span: usize) -> Vec<Range<i64>> {
+    pub fn windows(&self, span: usize) -> Vec<Range<i64>> {
         let starts = self.window_starts(span);
         let ends = starts.iter().skip(1).copied().chain([self.instants(span).end]);
         starts.iter().zip(ends).map(|(start, end)| *start..end).collect()
@@ -170,7 +198,8 @@ impl Period {
 
     /// When the spans are next cut elsewhere.
     pub fn valid_until_us(&self) -> i64 {
-        self.calendar.window_end(WindowKind::Hour, self.calendar.window_start(WindowKind::Hour, self.now_us))
+        let window = self.grain.min(WindowKind::Hour);
+        self.calendar.window_end(window, self.calendar.window_start(window, self.now_us))
     }
 
     pub fn instants(&self, span: usize) -> Range<i64> {
@@ -209,7 +238,7 @@ impl Period {
     pub fn window_key(&self, time: SqlExpr) -> SqlExpr {
         let shift = || number(self.week_start);
         match self.grain {
-            WindowKind::Minute | WindowKind::Hour => time.truncated("hour"),
+            WindowKind::Minute | WindowKind::Hour => time.truncated(self.grain.as_str()),
             WindowKind::Day => time.day(),
             WindowKind::Week => time.day().minus(shift()).truncated("week").day().plus(shift()),
             WindowKind::Month => time.truncated("month").day(),
@@ -228,8 +257,12 @@ impl Period {
     pub fn window_starts(&self, span: usize) -> Vec<i64> {
         let (Range { start, end }, days) = (self.instants(span), &self.spans[span]);
         if self.grain <= WindowKind::Hour {
-            let hours = std::iter::successors(Some(start), |at| Some(self.calendar.window_end(WindowKind::Hour, *at)));
-            return hours.take_while(|at| *at < end).collect();
+            // The merchant's clocks skip and repeat other hours than the cluster's.
+            let clocks = self.zone.map_or(&self.calendar, |zone| zone.calendar());
+            let next = |at_us: &i64| Some(clocks.window_end(self.grain, *at_us));
+            let own = std::iter::successors(Some(clocks.day_start(days.start)), next);
+            let shown = own.map(|at_us| self.calendar.as_on(clocks, at_us)).take_while(|at_us| *at_us < end);
+            return Vec::from_iter(shown.filter(|at_us| *at_us >= start).collect::<BTreeSet<_>>());
         }
         let shift = if self.grain == WindowKind::Week { self.week_start } else { 0 };
         let is_first = |day: &Day| *day == days.start || self.grain.first_day(day - shift) + shift == *day;

@@ -1,21 +1,24 @@
-//! The queries that a dashboard's tiles need. Pure.
+//! The queries that tiles and requests need. Pure.
 //!
-//! Invariant: figures share a query only if they have the same sources, so that each has its own quality.
+//! Invariant: measures share a query only if they have the same sources, so that each has its own quality.
 
+use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::window::WindowKind;
-
-use crate::comparison::{self, numbered};
-use crate::definition::{Tile, TileKind};
-use crate::period::{AFTER, Period};
-use crate::request::{MeasureRequest, RequestScope};
-use crate::top_groups;
 use holdfast_query::measures::Measure;
 use holdfast_query::measures::select::MeasureSelect;
-use holdfast_query::measures::source::{ColumnKind, MeasureSource, place_of};
-use holdfast_query::sql::builder::{self, SqlExpr, SqlSelect, SqlTable, call, column, count_rows};
+use holdfast_query::measures::source::{MeasureSource, SourceClocks};
+use holdfast_query::sql::builder::{self, SqlSelect, call, column, count_rows};
 use holdfast_query::text;
+
+use crate::comparison::{self, numbered};
+use crate::period::{AFTER, Period};
+use crate::request::{MeasureRequest, RequestScope};
+use crate::rows::RowList;
+use crate::tile::{Tile, TileKind};
+use crate::tile_quality::TileQuality;
+use crate::top_groups;
 
 /// Of the measures in one query, so that a dashboard's queries can run beside each other.
 const MOST_TERMS: usize = 6;
@@ -23,19 +26,56 @@ const COHORT_MONTHS: usize = 12;
 
 #[derive(Clone)]
 pub enum TileQuery {
-    /// Each measure for the whole span.
-    Totals(MeasureRequest),
+    Measures(MeasureRequest),
     /// With the number of groups that are listed.
     Groups(MeasureRequest, usize),
-    Series(MeasureRequest),
-    Other(SqlSelect),
+    Other(SqlSelect, RowReach),
+}
+
+#[derive(Clone)]
+pub struct TileAnswer {
+    pub rows: RecordBatch,
+    pub quality: TileQuality,
+    /// It is the answer to `top_groups::query`.
+    pub has_only_top_groups: bool,
+}
+
+/// Which windows a missing row may change.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowReach {
+    OwnWindow,
+    /// Those up to a day away, by other clocks.
+    NearbyWindows,
+    AnyTime,
+}
+
+impl RowReach {
+    pub fn of_source(source: &MeasureSource) -> Self {
+        if source.clocks == SourceClocks::Own { Self::NearbyWindows } else { Self::OwnWindow }
+    }
+
+    pub fn of(measure: &Measure) -> Self {
+        let of_sources = measure.sources().into_iter().map(|source| Self::of_source(source)).max();
+        of_sources.filter(|_| !measure.formula.looks_back()).unwrap_or(Self::AnyTime)
+    }
 }
 
 impl TileQuery {
     pub fn select(&self) -> SqlSelect {
         match self {
-            Self::Totals(request) | Self::Groups(request, _) | Self::Series(request) => comparison::query(request),
-            Self::Other(select) => select.clone(),
+            Self::Measures(request) | Self::Groups(request, _) => comparison::query(request),
+            Self::Other(select, _) => select.clone(),
+        }
+    }
+
+    pub fn request(&self) -> Option<&MeasureRequest> {
+        if let Self::Measures(request) | Self::Groups(request, _) = self { Some(request) } else { None }
+    }
+
+    pub fn reach(&self) -> RowReach {
+        match self {
+            Self::Measures(request) | Self::Groups(request, _) => RowReach::of(&request.measures[0]),
+            Self::Other(_, reach) => *reach,
         }
     }
 
@@ -46,73 +86,79 @@ impl TileQuery {
     }
 }
 
-pub struct TileQueries<'a> {
-    scope: &'a RequestScope,
-    /// Each with its queries, and its measures' places in them.
-    pub tiles: Vec<(&'a Tile, Vec<(usize, usize)>)>,
+/// Where a measure is.
+#[derive(Clone, Copy)]
+pub struct QueryPlace {
+    pub query: usize,
+    pub measure: usize,
+}
+
+#[derive(Default)]
+pub struct TileQueries {
     pub queries: Vec<TileQuery>,
 }
 
-impl<'a> TileQueries<'a> {
-    /// The tiles' measures fit the scope.
-    pub fn new(tiles: &'a [Tile], scope: &'a RequestScope, catalog: &Catalog) -> Self {
-        let mut all = Self { scope, tiles: Vec::new(), queries: Vec::new() };
-        for tile in tiles {
-            let places = match &tile.kind {
-                TileKind::Figure(_) | TileKind::Funnel(_) => {
-                    tile.kind.measures().iter().map(|it| all.total(it)).collect()
-                }
-                TileKind::Series(measure) => {
-                    let scope = RequestScope { period: scope.period.uncut(), ..scope.clone() };
-                    all.own(TileQuery::Series(MeasureRequest { is_by_window: true, scope, ..all.request(measure) }))
-                }
-                TileKind::Groups { measure, by, limit, .. } => all.own(TileQuery::Groups(
-                    MeasureRequest { groups: vec![by.clone()], ..all.request(measure) },
-                    *limit,
-                )),
-                TileKind::Cohorts(measure) => all.own(TileQuery::Other(cohorts(measure, scope))),
-                TileKind::Rows { source, columns, limit } => {
-                    all.own(TileQuery::Other(latest_rows(source, columns, *limit, scope, catalog)))
-                }
-                TileKind::Refused { .. } => Vec::new(),
-            };
-            all.tiles.push((tile, places));
-        }
-        all
-    }
-
-    fn request(&self, measure: &Measure) -> MeasureRequest {
-        MeasureRequest {
-            measures: vec![measure.clone()],
-            groups: Vec::new(),
-            is_by_window: false,
-            scope: self.scope.clone(),
+impl TileQueries {
+    /// The tile's measures fit the scope. A split series ends with its groups' totals and windows.
+    pub fn add_tile(&mut self, tile: &Tile, scope: &RequestScope, catalog: &Catalog) -> Vec<QueryPlace> {
+        let by = Vec::from_iter(tile.kind.by().map(str::to_owned));
+        let totals = tile.kind.measures_and_goal().map(|measure| MeasureRequest::total(measure, scope));
+        match &tile.kind {
+            TileKind::Figure { .. } | TileKind::Funnel(_) | TileKind::Table { .. } => {
+                totals.map(|request| self.add(request.by(&by))).collect()
+            }
+            TileKind::Series { measures, lines } => {
+                let alone = scope.with_period(scope.period.alone());
+                let split = lines.as_ref().map(|_| MeasureRequest::total(&measures[0], &alone).by(&by));
+                let split = split.into_iter().flat_map(|request| [request.clone(), request.by_window()]);
+                totals.map(MeasureRequest::by_window).chain(split).map(|request| self.add(request)).collect()
+            }
+            TileKind::Groups { limit, .. } => {
+                totals.map(|it| self.own(TileQuery::Groups(it.by(&by), *limit))).collect()
+            }
+            TileKind::Cohorts(measure) => {
+                vec![self.own(TileQuery::Other(cohorts(measure, scope), RowReach::of(measure)))]
+            }
+            TileKind::Rows { source, columns, page } => {
+                let list = RowList { source, columns, offset: page.offset, limit: page.limit, catalog };
+                let select = list.of_span(scope, tile.kind.order().ok().flatten());
+                vec![self.own(TileQuery::Other(select, RowReach::of_source(source)))]
+            }
+            TileKind::Section | TileKind::Refused { .. } => Vec::new(),
         }
     }
 
-    fn own(&mut self, query: TileQuery) -> Vec<(usize, usize)> {
+    fn own(&mut self, query: TileQuery) -> QueryPlace {
         self.queries.push(query);
-        vec![(self.queries.len() - 1, 0)]
+        QueryPlace { query: self.queries.len() - 1, measure: 0 }
     }
 
-    fn total(&mut self, measure: &Measure) -> (usize, usize) {
-        for (index, query) in self.queries.iter_mut().enumerate() {
-            let TileQuery::Totals(MeasureRequest { measures: known, .. }) = query else { continue };
-            if let Some(place) = known.iter().position(|it| it.name == measure.name) {
-                return (index, place);
+    /// It has one measure, which joins an earlier request if it can.
+    pub fn add(&mut self, request: MeasureRequest) -> QueryPlace {
+        let measure = &request.measures[0];
+        for (query, known) in self.queries.iter_mut().enumerate() {
+            let TileQuery::Measures(known) = known else { continue };
+            if known.groups != request.groups
+                || known.is_by_window != request.is_by_window
+                || known.scope != request.scope
+            {
+                continue;
             }
-            let terms: usize = known.iter().map(|it| it.formula.size()).sum();
-            if read_alike(&known[0], measure) && terms + measure.formula.size() <= MOST_TERMS {
-                known.push(measure.clone());
-                return (index, known.len() - 1);
+            if let Some(measure) = known.measures.iter().position(|it| it.name == measure.name) {
+                return QueryPlace { query, measure };
+            }
+            let terms: usize = known.measures.iter().map(|it| it.formula.size()).sum();
+            if read_alike(&known.measures[0], measure) && terms + measure.formula.size() <= MOST_TERMS {
+                known.measures.push(measure.clone());
+                return QueryPlace { query, measure: known.measures.len() - 1 };
             }
         }
-        self.own(TileQuery::Totals(self.request(measure)))[0]
+        self.own(TileQuery::Measures(request))
     }
 }
 
 /// Have they the same rows, and so the same quality?
-pub fn read_alike(one: &Measure, other: &Measure) -> bool {
+fn read_alike(one: &Measure, other: &Measure) -> bool {
     let is_converted = |measure: &Measure| measure.formula.parts().iter().any(|part| part.is_converted());
     one.sources() == other.sources()
         && one.apart_by() == other.apart_by()
@@ -146,29 +192,4 @@ fn cohorts(measure: &Measure, scope: &RequestScope) -> SqlSelect {
     numbered(vec![column("began"), column("active"), count_rows()], dated.into_table())
         .filter([column("began").at_least(day(cohort_months(period)[0]))])
         .group_by([0, 1])
-}
-
-/// The columns, then the currency. One row more than `limit` tells that there are more.
-fn latest_rows(
-    source: &MeasureSource,
-    columns: &[String],
-    limit: usize,
-    scope: &RequestScope,
-    catalog: &Catalog,
-) -> SqlSelect {
-    let shown = |name: &str| {
-        let is_minor = place_of(name, &source.schema).is_some_and(|it| source.columns[it] == ColumnKind::MinorAmount);
-        let unit = is_minor.then(|| source.minor_unit(None, catalog).ok()).flatten();
-        unit.map_or_else(|| column(name), |unit| column(name).times(unit))
-    };
-    let selected: Vec<_> = columns.iter().map(String::as_str).chain(source.currency_column()).map(shown).collect();
-    // Rows of one time must not change places between two answers.
-    let latest = source.time.iter().map(|time| column(time).descending());
-    let order: Vec<_> = latest.chain(selected.iter().cloned().map(SqlExpr::ascending)).collect();
-    let days = &scope.period.spans[AFTER];
-    let within = scope.period.times_of(days.clone()).within(source, days.clone());
-    numbered(selected, SqlTable::named(source.read_as()))
-        .filter(within.into_iter().chain(scope.conditions()))
-        .order_by(order)
-        .slice(0, limit + 1)
 }

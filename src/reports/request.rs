@@ -15,7 +15,7 @@ const HOUR_US: i64 = DAY_US / 24;
 const LOOKED_BACK_DAYS: i32 = 366;
 
 /// What the requests of one dashboard have in common.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct RequestScope {
     /// With the comparison, the grain and the zone.
     pub period: Period,
@@ -35,13 +35,33 @@ pub struct MeasureRequest {
     pub scope: RequestScope,
 }
 
+impl MeasureRequest {
+    /// For the whole span, without groups.
+    pub fn total(measure: &Measure, scope: &RequestScope) -> Self {
+        Self { measures: vec![measure.clone()], groups: Vec::new(), is_by_window: false, scope: scope.clone() }
+    }
+
+    pub fn by(self, groups: &[String]) -> Self {
+        Self { groups: groups.to_vec(), ..self }
+    }
+
+    /// Windows are never cut.
+    pub fn by_window(self) -> Self {
+        Self { is_by_window: true, scope: self.scope.with_period(self.scope.period.uncut()), ..self }
+    }
+}
+
 impl RequestScope {
     pub fn of(period: Period) -> Self {
         Self { period, filters: Vec::new(), currency: None }
     }
 
+    pub fn with_period(&self, period: Period) -> Self {
+        Self { period, ..self.clone() }
+    }
+
     pub fn filtered_columns(&self) -> impl Iterator<Item = &str> {
-        self.filters.iter().map(|filter| filter.column.as_str())
+        self.filters.iter().map(|filter| filter.column.name.as_str())
     }
 
     pub fn conditions(&self) -> impl Iterator<Item = SqlExpr> {

@@ -6,8 +6,11 @@ use std::ops::Range;
 
 use arrow::datatypes::Date32Type;
 use holdfast_model::block::Day;
-use holdfast_model::window::WindowKind::{self, Month, Week};
+use holdfast_model::window::WindowKind::{self, Hour, Minute, Month, Week};
 
+use crate::tile_quality::parse_day;
+
+pub const ALL_GRAINS: [WindowKind; 5] = [Minute, Hour, WindowKind::Day, Week, Month];
 const DEFAULT_DAYS: Day = 30;
 pub const MOST_DAYS: Day = 3_660;
 const SPANS: &str =
@@ -34,6 +37,71 @@ pub enum Comparison {
     /// The same dates of the year before.
     Year,
     Days(Range<Day>),
+    Nothing,
+}
+
+/// A span as a client writes it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SpanWords<'a> {
+    pub span: Option<&'a str>,
+    pub from: Option<&'a str>,
+    pub to: Option<&'a str>,
+    pub compare: Option<&'a str>,
+    pub previous_from: Option<&'a str>,
+    pub previous_to: Option<&'a str>,
+    pub grain: Option<&'a str>,
+    /// 1 for Monday.
+    pub week_start: Option<Day>,
+}
+
+/// `prefix`: of their names.
+fn days_of(first: Option<&str>, last: Option<&str>, prefix: &str) -> Result<Option<Range<Day>>, String> {
+    // Earlier days have no previous span that SQL can name.
+    let day = |text: &str| parse_day(text).filter(|_| ("1900".."9000").contains(&text));
+    match (first.map(day), last.map(day)) {
+        (None, None) => Ok(None),
+        (Some(Some(first)), Some(Some(last))) => Ok(Some(first..last + 1)),
+        _ => Err(format!("`{prefix}from` and `{prefix}to` go together, and are days such as 2026-11-22")),
+    }
+}
+
+impl SpanWords<'_> {
+    /// For a dashboard, which always compares, and has no minutes.
+    pub fn compared(&self) -> Result<SpanRequest, String> {
+        let request = self.read(Comparison::Previous)?;
+        match request {
+            SpanRequest { comparison: Comparison::Nothing, .. } => {
+                Err("`compare` is previous, weekdays or year".into())
+            }
+            SpanRequest { grain: Some(Minute), .. } => Err("`grain` is hour, day, week or month".into()),
+            _ => Ok(request),
+        }
+    }
+
+    /// `usual`: without `compare`.
+    pub fn read(&self, usual: Comparison) -> Result<SpanRequest, String> {
+        let comparison = match (self.compare, days_of(self.previous_from, self.previous_to, "previous_")?) {
+            (None, days) => days.map_or(usual, Comparison::Days),
+            (Some(_), Some(_)) => return Err("give `compare`, or `previous_from` and `previous_to`".into()),
+            (Some("previous"), None) => Comparison::Previous,
+            (Some("weekdays"), None) => Comparison::Weekdays,
+            (Some("year"), None) => Comparison::Year,
+            (Some("none"), None) => Comparison::Nothing,
+            (Some(_), None) => return Err("`compare` is previous, weekdays or year".into()),
+        };
+        let grain = |name: &str| {
+            let found = ALL_GRAINS.into_iter().find(|grain| grain.as_str() == name);
+            found.ok_or("`grain` is hour, day, week or month; in a request for measures also minute")
+        };
+        let week_start = Some(self.week_start.unwrap_or(1)).filter(|day| (1..=7).contains(day));
+        Ok(SpanRequest {
+            span: self.span.map(str::to_owned),
+            days: days_of(self.from, self.to, "")?,
+            comparison,
+            grain: self.grain.map(grain).transpose()?,
+            week_start: week_start.ok_or("`week_start` is 1 for Monday to 7 for Sunday")? - 1,
+        })
+    }
 }
 
 fn add_months(day: Day, months: i32) -> Day {
@@ -99,6 +167,7 @@ impl SpanRequest {
         let is_of_calendar = self.days.is_some() || self.span.as_ref().is_some_and(|span| span.contains('_'));
         match &self.comparison {
             Comparison::Days(previous) => previous.clone(),
+            Comparison::Nothing => days.start..days.start,
             Comparison::Previous if is_of_calendar && are_whole_months(days) => {
                 add_months(days.start, month_number(days.start) - month_number(days.end))..days.start
             }
@@ -115,7 +184,6 @@ impl SpanRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tile_quality::parse_day;
     use holdfast_query::text;
 
     /// The span and the one that it is compared with, each from its first day to its last.

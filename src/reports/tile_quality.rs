@@ -87,6 +87,11 @@ impl TileQuality {
         Self { exact: false, as_of: ALL_TIME.start, delayed: false, fallback: false, doubts }
     }
 
+    /// Of what needs no data.
+    pub fn of_nothing() -> Self {
+        Self { exact: true, doubts: Vec::new(), ..Self::unavailable() }
+    }
+
     /// `has_own_clocks`: a row may be in a window that is a day away from its time.
     pub fn of(quality: &Quality, calendar: &Calendar, has_own_clocks: bool) -> Self {
         let mut own = Self {
@@ -146,6 +151,15 @@ impl TileQuality {
             .distinct_spans()
             .filter(|span| lacks_rate[*span])
             .for_each(|span| self.add(DoubtKind::NoRate, period.instants(span)));
+    }
+
+    /// With at most about so many doubts: if there are more, those of one kind become one.
+    pub fn within(&self, most: usize) -> Self {
+        let mut own = self.clone();
+        for alike in self.doubts.chunk_by(|one, other| one.kind == other.kind).filter(|_| self.doubts.len() > most) {
+            own.add(alike[0].kind, alike[0].from..alike[alike.len() - 1].to);
+        }
+        own
     }
 
     pub fn merge(&mut self, other: &Self) {

@@ -2,7 +2,10 @@
 //!
 //! Invariant: no amount passes through a double, and one that is too large is an error.
 
-use arrow::array::ArrayRef;
+use std::cmp::Ordering;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use holdfast_model::collation::Collation;
 
 use crate::causes::SCALE;
 use holdfast_query::QueryError;
@@ -61,6 +64,69 @@ pub fn text_of(column: &ArrayRef, row: usize) -> Option<String> {
         AnswerColumn::Time(values) => written(|out| text::write_time(out, values.value(row))),
     })
 }
+
+/// A group's value. It compares as in SQL, so that the groups of several answers can be matched.
+#[derive(Debug, Clone)]
+pub struct GroupValue {
+    pub text: String,
+    key: SortKey,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SortKey {
+    /// The fraction has `MOST_DIGITS` digits.
+    Number {
+        whole: i128,
+        fraction: i128,
+    },
+    Text(String),
+}
+
+impl GroupValue {
+    /// `collation`: unless the column has its own. `None`: it is null.
+    pub fn of(rows: &RecordBatch, column: usize, row: usize, collation: Collation) -> Option<Self> {
+        const MOST_DIGITS: u32 = 38;
+        let text = text_of(rows.column(column), row)?;
+        let number = |value: i128, scale: u32| SortKey::Number {
+            whole: value.div_euclid(10i128.pow(scale)),
+            fraction: value.rem_euclid(10i128.pow(scale)) * 10i128.pow(MOST_DIGITS - scale),
+        };
+        let key = match AnswerColumn::new(rows.column(column)) {
+            AnswerColumn::Int(values) => number(values.value(row).into(), 0),
+            AnswerColumn::Decimal(values, scale) => number(values.value(row), scale),
+            AnswerColumn::Text(_) => {
+                let mut key = String::new();
+                Collation::of_field(rows.schema_ref().field(column))
+                    .unwrap_or(collation)
+                    .write_sort_key(&text, &mut key);
+                SortKey::Text(key)
+            }
+            // Without its `Z`, a whole second comes before its fractions.
+            _ => SortKey::Text(text.trim_end_matches('Z').to_owned()),
+        };
+        Some(Self { text, key })
+    }
+}
+
+impl Ord for GroupValue {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key.cmp(&other.key)
+    }
+}
+
+impl PartialOrd for GroupValue {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for GroupValue {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl Eq for GroupValue {}
 
 fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
     let mut out = Vec::new();

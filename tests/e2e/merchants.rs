@@ -20,8 +20,10 @@ pub const SECRET: &str = "the secret of this test, long enough";
 const FIRST: u64 = 7_700_000;
 const MERCHANTS: u64 = 100_000;
 /// All others refuse a merchant's token.
-const MERCHANTS_ROUTES: [&str; 9] = [
+const MERCHANTS_ROUTES: [&str; 11] = [
     "/api/v1/query",
+    "/api/v1/measures",
+    "/api/v1/measures/rows",
     "/api/v1/queries",
     "/api/v1/session",
     "/api/v1/metrics-catalog",

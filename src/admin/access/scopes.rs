@@ -47,7 +47,9 @@ impl TokenScope {
             "/api/v1/query" | "/api/v1/metrics-catalog" | "/api/v1/session" | "/openapi.json" => {
                 &[Self::Query, Self::Rows]
             }
-            "/api/v1/dashboards" | "/api/v1/why" => &[Self::Query, Self::Rows],
+            "/api/v1/dashboards" | "/api/v1/measures" | "/api/v1/measures/rows" | "/api/v1/why" => {
+                &[Self::Query, Self::Rows]
+            }
             _ if path.starts_with("/api/v1/dashboards/") => &[Self::Query, Self::Rows],
             // Operators see all queries, others their own.
             "/api/v1/queries" => &[Self::Query, Self::Rows, Self::Operate],

@@ -5,6 +5,8 @@ import { h, icon } from "./dom.js";
 
 // The browser reads the file after the click has returned.
 const KEPT_MS = 60000;
+// Without it, Excel takes the file for one in the system's old code page.
+const BYTE_ORDER_MARK = "\ufeff";
 
 /** @param {Locale} locale @param {string} title of what is saved @param {() => void} onclick */
 export function csvButton(locale, title, onclick) {
@@ -16,7 +18,7 @@ export function csvButton(locale, title, onclick) {
 export function save(blob, nameParts, isExact) {
   const words = [...nameParts, isExact ? "" : "not-exact"].join(" ").replace(/[\u2068\u2069]/g, "");
   const name = words.match(/[\p{L}\p{M}\p{N}]+/gu)?.join("-") ?? "holdfast";
-  const href = URL.createObjectURL(blob);
+  const href = URL.createObjectURL(new Blob([BYTE_ORDER_MARK, blob], { type: blob.type }));
   Object.assign(document.createElement("a"), { href, download: `${name}.csv` }).click();
   setTimeout(() => URL.revokeObjectURL(href), KEPT_MS);
 }

@@ -25,6 +25,15 @@ impl Measure {
         all.iter().all(|it| *it == all[0]).then(|| all[0].clone())
     }
 
+    /// All that `column` finds.
+    pub fn columns(&self) -> Vec<Dimension> {
+        let first = self.formula.parts()[0];
+        let fields = [first].into_iter().chain(&first.over_rows).flat_map(|part| part.source.schema.fields());
+        let mut all = Vec::new();
+        crate::quality::add_new(&mut all, fields.filter_map(|field| self.column(field.name())));
+        all
+    }
+
     /// It reads rows where a metric lacks one of these. `None`: so do they.
     pub fn with_columns(&self, names: &[&str]) -> Option<Self> {
         let has_all = |part: &&Arc<Part>| names.iter().all(|name| part.source.column(name).is_some());

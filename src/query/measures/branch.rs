@@ -194,7 +194,7 @@ impl<'a> Branch<'a> {
             Some(moments) => level.listed_moments(moments),
             None => level.each_window(shape.grain, self.first_time(shape)),
         };
-        let joined = self.counting_rows(level, own, shape).join(moments, level.condition(&column(WINDOW_START)));
+        let joined = self.combined_rows(level, own, shape).join(moments, level.condition(&column(WINDOW_START)));
         SqlSelect::new([column(levels::WINDOW).named(WINDOW_START)].into_iter().chain(columns), joined)
     }
 
@@ -204,8 +204,28 @@ impl<'a> Branch<'a> {
         SqlSelect::new([first], SqlTable::named(&self.stored(shape.grain).1)).into_value()
     }
 
-    /// Each with the time from which it counts, and that until which it does.
-    fn counting_rows(&self, level: &Level, mut columns: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlTable {
+    /// As `rows`, but none is combined with another, and a level's are those of its one moment.
+    pub fn single_rows(&self, own: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlTable {
+        let Some(level) = &self.parts[0].level else {
+            let names: Vec<_> = own.iter().map(|it| it.name.clone()).collect();
+            return self.rows(&names, own, shape).into_table();
+        };
+        let moments = level.listed_moments(shape.times.moments.as_deref().unwrap_or_default());
+        let rows = self.selected(&self.with_counting_times(level, own, shape), shape);
+        rows.join(moments, level.condition(&column(WINDOW_START)))
+    }
+
+    fn selected(&self, columns: &[BranchColumn], shape: &BranchShape<'_>) -> SqlTable {
+        self.select(columns.iter().map(|it| it.value.clone().named(&it.name)).collect(), shape).into_table()
+    }
+
+    /// Adds the time from which a row counts, and that until which it does.
+    fn with_counting_times(
+        &self,
+        level: &Level,
+        mut columns: Vec<BranchColumn>,
+        shape: &BranchShape<'_>,
+    ) -> Vec<BranchColumn> {
         let source = self.source();
         // No moment is within such a window, and each is joined to every row, so they should be few.
         let unit = shape.grain.min(WindowKind::Day).as_str();
@@ -223,7 +243,13 @@ impl<'a> Branch<'a> {
             }
             _ => {}
         }
-        let rows = self.select(columns.iter().map(|it| it.value.clone().named(&it.name)).collect(), shape).into_table();
+        columns
+    }
+
+    /// Rows that count at the same times become one, where their aggregates allow that.
+    fn combined_rows(&self, level: &Level, columns: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlTable {
+        let columns = self.with_counting_times(level, columns, shape);
+        let rows = self.selected(&columns, shape);
         if columns.iter().any(|it| matches!(it.function, Some(PartFunction::Percentile { .. }))) {
             return rows;
         }

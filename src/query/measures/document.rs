@@ -26,6 +26,8 @@ pub struct MeasureDocument {
     pub explains: bool,
     /// It is a value at the end of a span or window, such as a stock, and no total of it.
     pub level: bool,
+    /// Whether `/api/v1/measures/rows` gives this token the rows behind it.
+    pub has_rows: bool,
 }
 
 impl MeasureDocument {
@@ -41,6 +43,7 @@ impl MeasureDocument {
             better: "neither",
             explains: false,
             level: false,
+            has_rows: false,
         }
     }
 
@@ -67,6 +70,7 @@ impl MeasureDocument {
             },
             explains,
             level: measure.formula.has_level(),
+            has_rows: false,
         }
     }
 }

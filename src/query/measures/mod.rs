@@ -16,6 +16,7 @@ mod amounts;
 pub mod branch;
 mod column_kinds;
 pub mod conversion;
+pub mod counted_rows;
 mod definition;
 pub mod document;
 pub mod expansion;

@@ -1,4 +1,4 @@
-//! Sends a subscription as server-sent events: `answer`, `fresh` and `problem`.
+//! Sends a subscription as server-sent events: `answer`, `fresh` and `problem`, and previews of the first answer.
 //!
 //! Invariant: an answer is computed only when the client has taken the one before, so a slow reader costs no queue and gets the latest.
 
@@ -12,6 +12,7 @@ use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::problem::Problem;
 use holdfast_runtime::worker_turns_service::in_turns;
@@ -42,6 +43,12 @@ pub struct LiveAnswer {
     pub valid_until_ms: Option<i64>,
 }
 
+/// A part of the first answer, which is sent before it.
+pub struct Preview {
+    pub event: &'static str,
+    pub json: Vec<u8>,
+}
+
 pub fn wants_stream(request: &HttpRequest) -> bool {
     let accepted = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("");
     accepted.split([',', ';']).any(|part| part.trim().eq_ignore_ascii_case(MEDIA_TYPE))
@@ -53,31 +60,68 @@ where
     F: Fn() -> Fut + 'static,
     Fut: Future<Output = Result<LiveAnswer, Problem>> + 'static,
 {
-    let service = request.app_data::<web::Data<QueryService>>().expect("routes that stream have the query service");
-    let subscription = OpenSubscription::new(service.clone().into_inner(), client_of(request)).map_err(refused)?;
-    let last_id = request.headers().get("last-event-id").and_then(|value| value.to_str().ok());
-    let shown = last_id.and_then(|id| u64::from_str_radix(id, 16).ok()).map_or(Shown::Nothing, Shown::Answer);
-    let (events, receiver) = mpsc::channel(1);
-    let stream = EventStream { subscription, events, shown: shown.into(), sent_at: instant().into() };
-
-    let (computation, mut schedule) = (stream.subscription.begin(), SubscriptionSchedule::default());
+    let (stream, rest) = EventStream::open(request)?;
+    let computation = stream.subscription.begin();
+    let mut schedule = SubscriptionSchedule::default();
     let (outcome, first) = stream.answer(compute().await?)?;
     stream.subscription.end(computation, outcome, &mut schedule);
-    let body = EventBody { current: Some(first.unwrap_or_else(|| stream.reminder())), rest: receiver };
+    let body = EventBody { current: Some(first.unwrap_or_else(|| stream.reminder())), rest };
+    let tenant = caller_of(request).tenant;
+    actix_web::rt::spawn(async move { stream.while_open(tenant, stream.send_until_refused(compute, schedule)).await });
+    Ok(response(body))
+}
+
+/// As `stream`, but `first` gives the first answer, and `previews` meanwhile. After one of them, a failure is an event.
+pub async fn stream_with_previews<F, Fut>(
+    request: &HttpRequest,
+    compute: F,
+    first: impl Future<Output = Result<LiveAnswer, Problem>> + 'static,
+    mut previews: mpsc::Receiver<Preview>,
+) -> Result<HttpResponse, Problem>
+where
+    F: Fn() -> Fut + 'static,
+    Fut: Future<Output = Result<LiveAnswer, Problem>> + 'static,
+{
+    let (stream, rest) = EventStream::open(request)?;
+    let computation = stream.subscription.begin();
+    let mut first: LocalBoxFuture<'static, _> = Box::pin(first);
+    let opening = tokio::select! {
+        biased;
+        computed = &mut first => {
+            first = Box::pin(std::future::ready(Ok(computed?)));
+            None
+        }
+        Some(preview) = previews.recv() => stream.preview(&preview),
+    };
     let tenant = caller_of(request).tenant;
     actix_web::rt::spawn(async move {
-        tokio::select! {
-            () = in_turns(tenant, stream.send_until_refused(compute, schedule)) => {}
-            () = stream.events.closed() => {}
-            () = stream.subscription.stopped() => {}
-        }
+        let send_all = async {
+            let computed = tokio::select! {
+                computed = first => computed,
+                never = stream.send_previews(previews) => match never {},
+            };
+            let mut schedule = SubscriptionSchedule::default();
+            // Sending fails only if the client is gone.
+            match stream.conclude(computation, computed, &mut schedule) {
+                Err(last) => drop(stream.events.send(problem_event(&last)).await),
+                Ok(event) => {
+                    drop(stream.events.send(event.unwrap_or_else(|| stream.reminder())).await);
+                    stream.send_until_refused(compute, schedule).await;
+                }
+            }
+        };
+        stream.while_open(tenant, send_all).await;
     });
-    Ok(HttpResponse::Ok()
+    Ok(response(EventBody { current: opening, rest }))
+}
+
+fn response(body: EventBody) -> HttpResponse {
+    HttpResponse::Ok()
         .insert_header((header::CONTENT_TYPE, "text/event-stream; charset=utf-8"))
         .insert_header((header::CACHE_CONTROL, "no-store"))
         // Otherwise nginx buffers the response and delays the events.
         .insert_header(("X-Accel-Buffering", "no"))
-        .body(body))
+        .body(body)
 }
 
 /// What the client has last been told.
@@ -95,6 +139,39 @@ struct EventStream {
 }
 
 impl EventStream {
+    /// With the receiver of its events.
+    fn open(request: &HttpRequest) -> Result<(Self, mpsc::Receiver<BoxBody>), Problem> {
+        let service = request.app_data::<web::Data<QueryService>>().expect("routes that stream have the query service");
+        let subscription = OpenSubscription::new(service.clone().into_inner(), client_of(request)).map_err(refused)?;
+        let last_id = request.headers().get("last-event-id").and_then(|value| value.to_str().ok());
+        let shown = last_id.and_then(|id| u64::from_str_radix(id, 16).ok()).map_or(Shown::Nothing, Shown::Answer);
+        let (events, receiver) = mpsc::channel(1);
+        Ok((Self { subscription, events, shown: shown.into(), sent_at: instant().into() }, receiver))
+    }
+
+    async fn while_open(&self, tenant: Option<u64>, work: impl Future<Output = ()>) {
+        tokio::select! {
+            () = in_turns(tenant, work) => {}
+            () = self.events.closed() => {}
+            () = self.subscription.stopped() => {}
+        }
+    }
+
+    /// `None`: there is no room for it. The answer has it, too.
+    fn preview(&self, preview: &Preview) -> Option<BoxBody> {
+        let unread = self.subscription.service().unread();
+        answer_body_http::body(event(preview.event, &preview.json), unread, self.subscription.client()).ok()
+    }
+
+    async fn send_previews(&self, mut previews: mpsc::Receiver<Preview>) -> Infallible {
+        while let Some(preview) = previews.recv().await {
+            if let Some(event) = self.preview(&preview) {
+                drop(self.events.send(event).await);
+            }
+        }
+        std::future::pending().await
+    }
+
     async fn send_until_refused<Fut>(&self, compute: impl Fn() -> Fut, schedule: SubscriptionSchedule)
     where
         Fut: Future<Output = Result<LiveAnswer, Problem>>,

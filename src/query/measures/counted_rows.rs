@@ -1,0 +1,61 @@
+//! The rows behind a measure, one by one. Pure.
+//!
+//! Invariant: they are chosen by the conditions that choose them for the measure's value.
+
+use std::sync::Arc;
+
+use super::Measure;
+use super::branch::{Branch, BranchColumn, BranchShape, QueryTimes};
+use super::part::Part;
+use super::source::MeasureSource;
+use crate::sql::builder::{SqlExpr, SqlTable, column};
+
+const COUNTS: &str = "row counts";
+
+/// Those of one source that count at the same times.
+#[derive(Debug, Clone)]
+pub struct CountedRows {
+    parts: Vec<Arc<Part>>,
+}
+
+impl Measure {
+    /// Behind a metric are the rows of its table.
+    pub fn counted_rows(&self) -> Vec<CountedRows> {
+        let unconverted = |part: &Arc<Part>| {
+            let part = part.over_rows.as_ref().unwrap_or(part);
+            Arc::new(Part { money: None, exchange: None, ..Part::clone(part) })
+        };
+        let parts: Vec<_> = self.formula.parts().into_iter().map(unconverted).collect();
+        let branches = Branch::all_of(&parts.iter().collect::<Vec<_>>());
+        branches.into_iter().map(|it| CountedRows { parts: it.parts.into_iter().cloned().collect() }).collect()
+    }
+}
+
+impl CountedRows {
+    pub fn source(&self) -> &MeasureSource {
+        &self.parts[0].source
+    }
+
+    /// They are only each buyer's earliest.
+    pub fn are_first(&self) -> bool {
+        self.parts[0].first_by.is_some()
+    }
+
+    /// They count at a moment, whatever their own time is.
+    pub fn are_of_level(&self) -> bool {
+        self.parts[0].level.is_some()
+    }
+
+    /// It has these columns, and `window_start` by the query's clocks. The query must add `condition`.
+    pub fn table(&self, columns: impl IntoIterator<Item = (String, SqlExpr)>, times: &QueryTimes) -> SqlTable {
+        let counts = self.parts.iter().map(|part| part.argument.clone().present()).reduce(SqlExpr::or);
+        let all = columns.into_iter().chain(counts.map(|counts| (COUNTS.to_owned(), counts)));
+        let own = all.map(|(name, value)| BranchColumn { name, value, function: None }).collect();
+        let shape = BranchShape { grain: self.source().tables[0].0, truncates: false, times };
+        Branch { parts: self.parts.iter().collect() }.single_rows(own, &shape)
+    }
+
+    pub fn condition() -> SqlExpr {
+        column(COUNTS)
+    }
+}

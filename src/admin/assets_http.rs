@@ -1,4 +1,4 @@
-//! `GET /assets/{name}`: the scripts and styles of `/explore` and the login, and what both pages have in common.
+//! `GET /assets/…`: the scripts and styles of `/explore`, `/dashboard` and the login, and what these pages have in common.
 //!
 //! Invariant: all are compiled into the binary. A page loads nothing from other hosts, and has no inline scripts or styles.
 
@@ -10,29 +10,45 @@ use holdfast_runtime::problem::Problem;
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
-const FILES: [(&str, &str); 14] = [
+use crate::dashboard::dashboard_http;
+use crate::shell;
+
+/// Named as in the sources, so that the scripts' imports hold in both places.
+const FILES: [(&str, &str); 20] = [
     ("icon.svg", crate::status::page::ICON),
-    ("explore.css", include_str!("explore/explore.css")),
-    ("api.js", include_str!("explore/api.js")),
-    ("chart.js", include_str!("explore/chart.js")),
-    ("days.js", include_str!("explore/days.js")),
-    ("drills.js", include_str!("explore/drills.js")),
-    ("main.js", include_str!("explore/main.js")),
-    ("panels.js", include_str!("explore/panels.js")),
-    ("quality.js", include_str!("explore/quality.js")),
-    ("queries.js", include_str!("explore/queries.js")),
-    ("selection.js", include_str!("explore/selection.js")),
-    ("views.js", include_str!("explore/views.js")),
-    ("uplot.js", include_str!("explore/vendor/uplot.js")),
-    ("uplot.css", include_str!("explore/vendor/uplot.css")),
+    ("shell/shell.css", shell::STYLE),
+    ("shell/header.js", include_str!("shell/header.js")),
+    ("shell/sellers.js", include_str!("shell/sellers.js")),
+    ("shell/session.js", include_str!("shell/session.js")),
+    ("dashboard/dashboard.css", dashboard_http::STYLE),
+    ("dashboard/page.js", include_str!("dashboard/page.js")),
+    ("explore/explore.css", include_str!("explore/explore.css")),
+    ("explore/api.js", include_str!("explore/api.js")),
+    ("explore/days.js", include_str!("explore/days.js")),
+    ("explore/drills.js", include_str!("explore/drills.js")),
+    ("explore/main.js", include_str!("explore/main.js")),
+    ("explore/panels.js", include_str!("explore/panels.js")),
+    ("explore/quality.js", include_str!("explore/quality.js")),
+    ("explore/queries.js", include_str!("explore/queries.js")),
+    ("explore/requests.js", include_str!("explore/requests.js")),
+    ("explore/selection.js", include_str!("explore/selection.js")),
+    ("explore/stored.js", include_str!("explore/stored.js")),
+    ("explore/timeline.js", include_str!("explore/timeline.js")),
+    ("explore/views.js", include_str!("explore/views.js")),
 ];
+
+/// With the dashboard's components.
+fn files() -> impl Iterator<Item = (String, &'static str)> {
+    let components = dashboard_http::files().map(|(name, content)| (format!("dashboard/{name}"), content));
+    FILES.into_iter().map(|(name, content)| (name.to_owned(), content)).chain(components)
+}
 
 /// Changes with any of the files, so that browsers can cache them for ever. It is a folder, so scripts import each other within it.
 static VERSION: LazyLock<String> =
-    LazyLock::new(|| format!("{:x}", xxh3_64(FILES.map(|(_, content)| content).concat().as_bytes())));
+    LazyLock::new(|| format!("{:x}", xxh3_64(files().map(|(_, content)| content).collect::<String>().as_bytes())));
 
 pub fn routes(config: &mut web::ServiceConfig) {
-    config.route("/assets/{version}/{name}", web::get().to(file));
+    config.route("/assets/{version}/{name:.+}", web::get().to(file));
 }
 
 /// A file's address.
@@ -40,14 +56,15 @@ pub fn asset(name: &str) -> String {
     format!("/assets/{}/{name}", *VERSION)
 }
 
-/// The scripts that `main.js` imports, so that a browser can load them all at once.
-pub fn modules() -> impl Iterator<Item = String> {
-    FILES.into_iter().filter(|(name, _)| name.ends_with(".js") && *name != "uplot.js").map(|(name, _)| asset(name))
+/// Names the scripts of these folders, so that a browser can load them all at once.
+pub fn preloads(folders: &[&str]) -> Markup {
+    let is_wanted = |name: &String| name.ends_with(".js") && folders.iter().any(|folder| name.starts_with(folder));
+    html! { @for name in files().map(|(name, _)| name).filter(is_wanted) { link rel="modulepreload" href=(asset(&name)); } }
 }
 
 async fn file(path: web::Path<(String, String)>) -> Result<HttpResponse, Problem> {
     let (version, name) = path.into_inner();
-    let Some((_, content)) = FILES.into_iter().find(|(known, _)| *known == name) else {
+    let Some((_, content)) = files().find(|(known, _)| *known == name) else {
         return Err(Problem::new(
             StatusCode::NOT_FOUND,
             "not-found",
@@ -58,6 +75,7 @@ async fn file(path: web::Path<(String, String)>) -> Result<HttpResponse, Problem
     let media = match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
+        Some("json") => "application/json",
         _ => "image/svg+xml",
     };
     // During an upgrade, the page may have come from a node of another version.
@@ -77,8 +95,8 @@ pub fn head(title: &str, more: &Markup) -> Markup {
             meta name="color-scheme" content="light dark";
             title { (title) }
             link rel="icon" href=(asset("icon.svg")) type="image/svg+xml";
+            link rel="stylesheet" href=(asset("shell/shell.css"));
             (more)
-            link rel="stylesheet" href=(asset("explore.css"));
         }
     }
 }

@@ -7,6 +7,7 @@
 //! | [`control`] | the operators' commands |
 //! | [`dashboard`] | the merchants' dashboard, for embedding |
 //! | [`explore`] | any metric or view as charts |
+//! | [`shell`] | the look and the navigation of all pages |
 //!
 //! Invariant: no handler runs before `access` has checked its request.
 
@@ -18,4 +19,5 @@ pub mod explore;
 pub mod format;
 pub mod ports;
 pub mod readiness;
+pub mod shell;
 pub mod status;

@@ -27,6 +27,15 @@ fn click(browser: &mut Browser, selector: &str, text: &str) {
     browser.until(&format!("((button) => (button?.click(), button !== undefined))({found})"));
 }
 
+/// Picks the group of a ranking's line.
+fn pick(browser: &mut Browser, ranking: &str, text: &str) {
+    let found = format!(
+        "[...document.querySelectorAll('{ranking} li')].find((it) => it.textContent.includes({}))",
+        json!(text)
+    );
+    browser.until(&format!("((line) => (line?.querySelector('button').click(), line !== undefined))({found})"));
+}
+
 /// The total of the value in the chart.
 const TOTAL: &str = "#figures [aria-pressed=true]";
 
@@ -49,17 +58,17 @@ fn an_analyst_logs_in_filters_compares_drills_down_and_shares() {
     // The browser has complained of the two answers with 401.
     browser.complaints.clear();
 
-    click(&mut browser, "#leaders button", "123.00");
-    shows(&mut browser, TOTAL, "gmv123.00↑ 146%");
+    pick(&mut browser, "#leaders", "123.00");
+    shows(&mut browser, TOTAL, "gmv123.00146%Up 146%");
     shows(&mut browser, "#figures", "basket41.00");
     shows(&mut browser, "#breakdown", "<script>alert(1)</script>100.00=1+120.00");
     click(&mut browser, "#breakdown button", "it's");
     shows(&mut browser, TOTAL, "gmv3.00");
     click(&mut browser, "#filters button", "it's");
     browser.until(SETTLED);
-    browser.value("document.getElementById('chart').focus()");
+    browser.value("document.querySelector('#chart .plot').focus()");
     ["End", "ArrowLeft", "ArrowLeft", "ArrowLeft"].into_iter().for_each(|key| browser.key(key));
-    shows(&mut browser, "#tip", "123.00");
+    shows(&mut browser, "#chart .tip", "123.00");
     browser.key("Enter");
     shows(&mut browser, "#rows-answer", "3 rows");
     shows(&mut browser, "#rows-answer", "<script>alert(1)</script>");
@@ -81,6 +90,32 @@ fn an_analyst_logs_in_filters_compares_drills_down_and_shares() {
     shows(&mut browser, TOTAL, "gmv1,123.00");
     browser.size(390, 800);
     browser.until("document.documentElement.scrollWidth <= 390");
+    assert_clean(&browser, &shop.url);
+}
+
+#[test]
+fn an_operator_picks_a_seller_and_sees_measures_and_what_is_none() {
+    let texts = "[[metric]]\nname = 'names'\ntable = 'orders'\nselect = ['max(channel) as last']\nwindows = ['day']\n";
+    let (shop, mut browser) = (Shop::start(texts), Browser::start());
+    let token = shop.token("--sub boss --scope rows --all-keys");
+    browser.size(1280, 900);
+    browser.open(&format!("{}/explore?metric=gmv#token={token}", shop.url));
+    shows(&mut browser, TOTAL, "gmv7,123.00");
+    browser.value("document.getElementById('seller-input').click()");
+    click(&mut browser, "#sellers li", "173.00");
+    shows(&mut browser, TOTAL, "gmv123.00");
+    assert_eq!(browser.value("new URLSearchParams(location.search).get('key')"), "1");
+    // Three rows of the metric have them, so only a measure can count them.
+    click(&mut browser, "#figures button", "buyers");
+    shows(&mut browser, TOTAL, "buyers3");
+
+    // More hours than a request takes.
+    browser.open(&format!("{}/explore?metric=gmv&span=30d&window=hour&key=1#token={token}", shop.url));
+    shows(&mut browser, TOTAL, "gmv173.00");
+    browser.until("document.querySelectorAll('#chart .bars > div').length === 720");
+    browser.open(&format!("{}/explore?metric=names#token={token}", shop.url));
+    shows(&mut browser, TOTAL, "lastsecret channel");
+    shows(&mut browser, "#chart", "it's");
     assert_clean(&browser, &shop.url);
 }
 
@@ -137,15 +172,18 @@ fn the_chart_says_what_is_missing_where_and_what_stands_in() {
         shop.run(&["tier", tier, "auto"], "");
         browser.until("document.getElementById('reasons').textContent === ''");
     }
-    // Is anything drawn high above the line, five days ago and one day ago?
-    let is_marked = "[0.25, 0.85].map((at) => ((it) => it.getContext('2d').getImageData(it.width * at, 90, 1, 9).data.reduce((a, b) => a + b) > 0)(document.querySelector('canvas')))";
+    // Is the chart hatched five days ago, and on the days around it?
+    let is_marked =
+        "[0.5 / 7, 1.5 / 7, 2.5 / 7, 5.5 / 7].map((at) => [...document.querySelectorAll('#chart .plot .band')].some((band) => {
+        const plot = band.closest('.plot').getBoundingClientRect(), own = band.getBoundingClientRect();
+        return own.height > 0 && own.left < plot.left + at * plot.width && plot.left + at * plot.width < own.right;
+    }))";
     browser.open(&format!("{}/explore?compare=no&window=day#token={}", shop.url, shop.token("--sub shop --key 1")));
     shop.sell(&[(6, 1, "broken", 1, 5)]);
     shows(&mut browser, "#reasons .missing", "cannot be computed over some rows");
     shows(&mut browser, TOTAL, "Not exact");
-    // Before the pixels are read, of which the browser warns.
+    browser.until(&format!("String({is_marked}) === 'false,true,false,false'"));
     assert_clean(&browser, &shop.url);
-    browser.until(&format!("String({is_marked}) === 'true,false'"));
     browser.picture("explore-missing");
     drop(shop);
     shows(&mut browser, "#reasons .old", "the server does not answer");
@@ -194,7 +232,7 @@ fn a_chart_is_drawn_at_each_load_of_the_demo() {
         start(Command::new(HOLDFAST).args(["up", "--demo", "--http", "127.0.0.1:0"]).current_dir(&folder));
     let url = format!("{}/explore", url.rsplit_once('/').expect("the dashboard's address").0);
     let mut browser = Browser::start();
-    let note = "new MutationObserver(() => { if (document.querySelector('canvas')) requestAnimationFrame(() => window.drawn ??= performance.now()) })\
+    let note = "new MutationObserver(() => { if (document.querySelector('#chart .plot')) requestAnimationFrame(() => window.drawn ??= performance.now()) })\
                 .observe(document, { subtree: true, childList: true })";
     browser.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": note }));
     let loads = std::env::var("HOLDFAST_PAGE_LOADS").map_or(1, |loads| loads.parse().expect("a number"));
@@ -250,7 +288,7 @@ fn currencies_are_added_up_only_on_request_and_with_a_warning() {
     shop.pay(&["1,JPY,5000", "2,USD,12.50"]);
     browser.open(&format!("{}/explore?metric=takings#token={}", shop.url, shop.token("--sub shop --key 1")));
     shows(&mut browser, "#filters", "currency: JPY");
-    shows(&mut browser, TOTAL, "total5,000.00");
+    shows(&mut browser, TOTAL, "total¥5,000");
     shows(&mut browser, "#verdict", "✓ Exact");
     click(&mut browser, "#filters button", "JPY");
     shows(&mut browser, TOTAL, "total5,012.50▲ Mixed currencies");

@@ -327,7 +327,7 @@ fn the_demo_is_healthy_and_shows_its_rates() {
     browser.until("document.querySelectorAll('#verdict.good, #figures .bad, .pair .bad').length === 1");
     browser.picture("explore");
     browser.size(390, 800);
-    browser.until("document.querySelector('canvas').clientWidth < 390");
+    browser.until("document.querySelector('#chart .plot').clientWidth < 390");
     browser.picture("explore-narrow");
     browser.dark(true);
     browser.picture("explore-narrow-dark");

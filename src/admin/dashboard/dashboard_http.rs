@@ -14,28 +14,38 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::access::auth_http::RequestAuthorizer;
 use crate::access::clients::SiteOrigin;
 use crate::assets_http::{self, asset};
+use crate::shell::{self, Page};
 
 /// The element's modules.
-const MODULES: [(&str, &str); 11] = [
+const MODULES: [(&str, &str); 21] = [
+    ("actions.js", include_str!("actions.js")),
+    ("address.js", include_str!("address.js")),
+    ("captions.js", include_str!("captions.js")),
     ("client.js", include_str!("client.js")),
     ("decimals.js", include_str!("decimals.js")),
+    ("dialog.js", include_str!("dialog.js")),
     ("dom.js", include_str!("dom.js")),
+    ("download.js", include_str!("download.js")),
     ("element.js", include_str!("element.js")),
     ("figures.js", include_str!("figures.js")),
+    ("filters.js", include_str!("filters.js")),
     ("layout.js", include_str!("layout.js")),
     ("locale.js", include_str!("locale.js")),
+    ("pages.js", include_str!("pages.js")),
+    ("plot.js", include_str!("plot.js")),
     ("quality.js", include_str!("quality.js")),
+    ("rows.js", include_str!("rows.js")),
     ("series.js", include_str!("series.js")),
+    ("table.js", include_str!("table.js")),
     ("tiles.js", include_str!("tiles.js")),
     ("why.js", include_str!("why.js")),
 ];
 const WORDS: [(&str, &str); 2] =
     [("en.json", include_str!("words/en.json")), ("zh.json", include_str!("words/zh.json"))];
-const PAGE_SCRIPT: (&str, &str) = ("page.js", include_str!("page.js"));
-const STYLE: &str = include_str!("dashboard.css");
+pub(crate) const STYLE: &str = include_str!("dashboard.css");
 
-fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
-    MODULES.into_iter().chain(WORDS).chain([PAGE_SCRIPT])
+pub(crate) fn files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    MODULES.into_iter().chain(WORDS)
 }
 
 /// Changes with any of the files, so that browsers can cache the modules for ever.
@@ -100,20 +110,17 @@ async fn page(authorizer: web::Data<RequestAuthorizer>) -> HttpResponse {
     let files = html! {
         @for (name, _) in MODULES { link rel="modulepreload" href=(address(name)); }
         script type="module" src="/embed.js" {}
-        script type="module" src=(address(PAGE_SCRIPT.0)) {}
+        (assets_http::preloads(&["shell/"]))
+        script type="module" src=(asset("dashboard/page.js")) {}
     };
     let page = html! {
         (DOCTYPE)
         html lang="en" {
             (assets_http::head("Dashboard – holdfast", &files))
             body {
-                header #top hidden {
-                    p.brand { img src=(asset("icon.svg")) alt="" width="22" height="22"; b { "holdfast" } }
-                    a href="/explore" { "Explore" }
-                    form #logout method="post" action="/logout" hidden { span #who .quiet {} button { "Log out" } }
-                }
+                (shell::header(Page::Dashboard, None, &asset("icon.svg"), &html! { div #seller hidden {} }))
                 noscript { p.card { "This page needs JavaScript." } }
-                main #main .hosted {}
+                main #main {}
             }
         }
     };

@@ -1,20 +1,21 @@
-// /dashboard: the element on a page of its own. The address holds the choices, so that a link shows the same.
+// /dashboard: the element on a page of its own. It keeps its choices in the address itself; this page adds the seller.
 
 /** @import {Problem} from "./client.js" */
 /** @import {DashboardElement} from "./element.js" */
+import { element, showHeader } from "../shell/header.js";
+import { SellerPicker } from "../shell/sellers.js";
+import { askSession, askViewer, goToLogin, hasOneSeller, ownToken, takeToken } from "../shell/session.js";
 
-const ATTRIBUTES = ["name", "span", "from", "to", "compare", "timezone", "grain", "key", "lang", "theme"];
+/** Those that the element does not read from the address. */
+const ATTRIBUTES = ["timezone", "key", "lang", "theme"];
+const RETRY_MS = 5000;
 
 const board = /** @type {DashboardElement} */ (document.createElement("holdfast-dashboard"));
-const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+/** @type {SellerPicker | null} */
+let picker = null;
+let turn = 0;
 
 function readAddress() {
-  // A fragment is sent to no server. It leaves the address at once, so that nobody shares it with a link.
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
-  if (token) {
-    board.token = token;
-    history.replaceState(null, "", location.pathname + location.search);
-  }
   const given = new URLSearchParams(location.search);
   for (const name of ATTRIBUTES) {
     const value = given.get(name) ?? (name === "lang" ? navigator.language : null);
@@ -22,33 +23,54 @@ function readAddress() {
     else board.setAttribute(name, value);
   }
   document.documentElement.dataset.theme = given.get("theme") ?? "";
-  // A merchant with a link has no use for the operator's pages.
-  element("top").hidden = Boolean(board.token);
+  picker?.show(given.getAll("key").slice(0, 1).filter(Boolean));
 }
 
-async function offerLogout() {
-  const response = await fetch("/api/v1/session").catch(() => null);
-  const name = response?.ok ? (await response.json()).name : null;
-  element("logout").hidden = name === null;
-  element("who").textContent = name;
+/** @param {string[]} keys */
+function choose([key]) {
+  const address = new URL(location.href);
+  if (key === undefined) address.searchParams.delete("key");
+  else address.searchParams.set("key", key);
+  history.pushState(null, "", address);
+  readAddress();
 }
 
-board.addEventListener("change", () => {
-  const params = new URLSearchParams(location.search);
-  for (const name of ATTRIBUTES.filter((it) => it !== "lang")) {
-    const value = board.getAttribute(name);
-    if (value === null) params.delete(name);
-    else params.set(name, value);
+/** The element says what is wrong, so a failure here only costs the navigation. */
+async function offerHeader() {
+  const own = ++turn;
+  element("top").hidden = true;
+  // A frame is a part of another site.
+  if (parent !== globalThis.self) return;
+  try {
+    const session = await askSession();
+    // A merchant with a link has no use for the other pages.
+    if (ownToken() && hasOneSeller(session)) return;
+    const viewer = await askViewer(session, board.lang);
+    if (own !== turn) return;
+    showHeader(viewer);
+    picker = new SellerPicker(element("seller"), viewer, { choose, takesSeveral: false });
+    readAddress();
+  } catch (error) {
+    const { isPassing, status } = /** @type {Problem} */ (error);
+    if (isPassing) setTimeout(() => own === turn && offerHeader(), RETRY_MS);
+    else if (status === 403 && !ownToken()) showHeader(null);
   }
-  history.pushState(null, "", `?${params}`);
-});
+}
+
+function begin() {
+  if (ownToken()) board.token = ownToken();
+  readAddress();
+  offerHeader();
+}
+
 board.addEventListener("problem", (event) => {
-  if (/** @type {CustomEvent<Problem>} */ (event).detail.status !== 401 || board.token) return;
+  if (/** @type {CustomEvent<Problem>} */ (event).detail.status !== 401 || ownToken()) return;
   event.preventDefault();
-  location.replace(`/login?${new URLSearchParams({ next: location.pathname + location.search })}`);
+  goToLogin();
 });
-addEventListener("popstate", readAddress);
+addEventListener("popstate", () => takeToken() ? begin() : readAddress());
 board.toggleAttribute("menu");
-readAddress();
+board.toggleAttribute("address");
+takeToken();
+begin();
 element("main").append(board);
-if (!board.token) offerLogout();

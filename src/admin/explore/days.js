@@ -77,8 +77,6 @@ export function boundaries(window, from, until, zone) {
 /** @type {Record<string, Intl.DateTimeFormatOptions>} */
 const STYLES = {
   second: { timeStyle: "medium", hourCycle: "h23" },
-  time: { timeStyle: "short", hourCycle: "h23" },
-  date: { day: "numeric", month: "short" },
   hour: { weekday: "short", day: "numeric", month: "short", hour: "2-digit", minute: "2-digit", hourCycle: "h23" },
   day: { weekday: "short", day: "numeric", month: "short", year: "numeric" },
   month: { month: "short", year: "numeric" },
@@ -89,7 +87,7 @@ STYLES.week = STYLES.day;
 /** @type {Map<string, Intl.DateTimeFormat>} */
 const formats = new Map();
 
-/** @param {number} at @param {string} style a window, or second, time or date @param {string} zone */
+/** @param {number} at @param {string} style a window, or second @param {string} zone */
 export function written(at, style, zone) {
   const format = formats.get(style + zone) ?? new Intl.DateTimeFormat(undefined, { ...STYLES[style], timeZone: zone });
   formats.set(style + zone, format);

@@ -16,6 +16,11 @@ use utoipa::ToSchema;
 use crate::access::auth_http::RequestAuthorizer;
 use crate::access::clients::SiteOrigin;
 use crate::assets_http::{self, asset};
+use crate::shell::{self, Page};
+
+/// The dashboard's modules that this page loads.
+const COMPONENTS: [&str; 11] =
+    ["captions", "client", "decimals", "dom", "download", "figures", "filters", "locale", "plot", "quality", "series"];
 
 pub struct ExploreState {
     pub is_demo: bool,
@@ -65,24 +70,21 @@ async fn explore(authorizer: web::Data<RequestAuthorizer>) -> HttpResponse {
 
 fn page() -> Markup {
     let files = html! {
-        link rel="stylesheet" href=(asset("uplot.css"));
-        script src=(asset("uplot.js")) defer {}
-        @for module in assets_http::modules() { link rel="modulepreload" href=(module); }
-        script type="module" src=(asset("main.js")) {}
+        link rel="stylesheet" href=(asset("dashboard/dashboard.css"));
+        link rel="stylesheet" href=(asset("explore/explore.css"));
+        (assets_http::preloads(&["shell/", "explore/"]))
+        @for name in COMPONENTS { link rel="modulepreload" href=(asset(&format!("dashboard/{name}.js"))); }
+        script type="module" src=(asset("explore/main.js")) {}
     };
     html! {
         (DOCTYPE)
         html lang="en" {
             (assets_http::head("Explore – holdfast", &files))
             body {
-                header #top hidden {
-                    p.brand { img src=(asset("icon.svg")) alt="" width="22" height="22"; b { "holdfast" } }
-                    a #status-link href="/" hidden { "Cluster status" }
-                    form #logout method="post" action="/logout" hidden { span #who .quiet {} button { "Log out" } }
-                }
+                (shell::header(Page::Explore, None, &asset("icon.svg"), &html! { div #seller hidden {} }))
                 noscript { p.card { "This page needs JavaScript. In a terminal: " code { "holdfast query \"show tables\"" } } }
                 p #trouble .card role="alert" hidden {}
-                main #main hidden { (controls()) (numbers()) (details()) }
+                main #main .dashboard hidden { (controls()) (numbers()) (details()) }
             }
         }
     }
@@ -97,8 +99,7 @@ fn controls() -> Markup {
                 label { span { "From" } input #from type="date" required; }
                 label { span { "To" } input #to type="date" required; }
             }
-            label #key-field { span #key-name {} input #key list="own-keys" placeholder="All" autocomplete="off"; }
-            datalist #own-keys {}
+            div #key-field hidden {}
         }
         ul #filters aria-label="Filters" {}
     }
@@ -106,26 +107,26 @@ fn controls() -> Markup {
 
 fn numbers() -> Markup {
     html! {
-        div #figures role="group" aria-label="Totals; choose one for the chart" {}
+        div #figures .figures role="group" aria-label="Totals; choose one for the chart" {}
         p #figures-note .quiet {}
-        section.card aria-labelledby="chart-title" {
+        section.card.wide aria-labelledby="chart-title" {
             div.heading {
                 h1 #chart-title {}
                 p #verdict {}
                 div #windows .segments role="group" aria-label="Window" {}
                 label.check { input #compare type="checkbox"; "Span before" }
+                button #as-table .square type="button" aria-pressed="false" aria-label="Show as a table" title="Show as a table" {}
                 button #download type="button" { "CSV" }
             }
-            div #chart tabindex="0" role="application" aria-label="Chart. Arrow keys choose a point, Enter shows its rows." {
-                div #tip role="status" hidden {}
-            }
+            p #fallback {}
+            div #chart {}
             ul #reasons aria-label="What is not exact, and why" {}
         }
         section #drills .card aria-labelledby="drills-title" hidden {
             h2 #drills-title { "Break something" }
             p.quiet { "Simulate a tier's outage for 20 seconds. The chart shows how that affects its numbers." }
             div #drill-buttons {}
-            p #drill-words role="status" {}
+            div #drill-words role="status" {}
         }
     }
 }
@@ -159,7 +160,7 @@ fn details() -> Markup {
                 button #view-download type="button" { "CSV" }
             }
             div #view-answer {}
-            p #view-note .quiet {}
+            div #view-note .quiet {}
         }
         details #sql-panel .card {
             summary { "SQL" }

@@ -1,20 +1,27 @@
 // /explore: reads the address, asks, and shows the answers, again and again while the page is visible.
 // An answer is shown only for the selection that it was asked for, and says so once it is old.
 
-/** @import {Catalog, Query, Session} from "./api.js" */
-/** @import {Line} from "./chart.js" */
-/** @import {Mark} from "./quality.js" */
-/** @import {Range} from "./queries.js" */
+/** @import {Problem} from "../dashboard/client.js" */
+/** @import {Child} from "../dashboard/dom.js" */
+/** @import {Aggregate, Viewer} from "../shell/session.js" */
+/** @import {Query} from "./api.js" */
+/** @import {Numbers} from "./requests.js" */
 /** @import {Selection} from "./selection.js" */
+import { h, icon } from "../dashboard/dom.js";
+import { element, showHeader } from "../shell/header.js";
+import { SellerPicker } from "../shell/sellers.js";
+import { askSession, askViewer, goToLogin, hasOneSeller, ownToken, takeToken, useToken } from "../shell/session.js";
 import * as api from "./api.js";
-import { Chart, lineOf } from "./chart.js";
 import { plusDays, written } from "./days.js";
-import { offerDrills, showModes } from "./drills.js";
+import { showDrills } from "./drills.js";
 import * as panels from "./panels.js";
-import { choice, element, failure, make, show } from "./panels.js";
-import { marksOf, verdictOf } from "./quality.js";
+import { failure, show } from "./panels.js";
+import { messageOf } from "./quality.js";
 import * as queries from "./queries.js";
+import * as requests from "./requests.js";
 import { address, change, filterName, PRESETS, read } from "./selection.js";
+import * as stored from "./stored.js";
+import { Timeline } from "./timeline.js";
 import { forgetView, showView } from "./views.js";
 
 const LEAST_PAUSE_MS = 1000;
@@ -26,18 +33,27 @@ const isEmbedded = address().has("embed");
 const sql = /** @type {HTMLTextAreaElement} */ (element("sql"));
 const input = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (element(id));
 
-/** @type {{session: Session, catalog: Catalog, chart: Chart, clockAheadMs: number} | null} */
+const timeline = new Timeline((at) => {
+  choose({ at: new Date(at).toISOString() });
+  element("rows-title").focus();
+});
+
+/** @type {{viewer: Viewer, picker: SellerPicker} | null} */
 let page = null;
-/** What the chart shows. @type {{search: string, line: Line, before: Line | null, at: number} | null} */
+/** The address that the chart's numbers are for. @type {string | null} */
 let drawn = null;
-let [turn, timer, tokenTimer, askedForTokenAt] = [0, 0, 0, -RETRY_MS];
+let turn = 0;
+let beginning = 0;
+let timer = 0;
+let tokenTimer = 0;
+let askedForTokenAt = -RETRY_MS;
 
 /** The metrics for which the page has chosen a currency. @type {Set<string>} */
 const withCurrency = new Set();
 
-function selected() {
-  if (!page) throw new Error("the page has not begun");
-  return read(page.catalog, page.session, Date.now() + page.clockAheadMs);
+/** @param {Viewer} viewer */
+function selected({ catalog, session, clockAheadMs }) {
+  return read(catalog, session, Date.now() + clockAheadMs);
 }
 
 /** @param {Parameters<typeof change>[0]} changes */
@@ -48,86 +64,91 @@ function choose(changes) {
 
 function showSelection() {
   if (!page) return;
-  const selection = selected();
-  showControls(selection, page);
+  const { viewer, picker } = page;
+  const { catalog } = viewer;
+  const keys = address().getAll("key");
+  picker.show(keys);
+  if (!catalog.metrics.length) return void showView({ catalog, span: null, keys });
+  const selection = selected(viewer);
+  showControls(viewer, selection);
+  showFilters(selection);
   element("main").ariaBusy = "true";
+  requests.forgetRequests();
   refresh();
-  showRows(selection, page.session);
-  showView({ catalog: page.catalog, span: selection.span, keys: selection.keys });
+  showRows(viewer, selection);
+  showView({ catalog, span: selection.span, keys });
   const edited = address().get("sql");
   sql.value = edited ?? queries.asText(queries.seriesAsShown(selection));
-  if (edited === null) return show(element("sql-answer"));
+  if (edited === null) return show("sql-answer");
   /** @type {HTMLDetailsElement} */ (element("sql-panel")).open = true;
   fill("sql-answer", () => api.ask(ownQuery(selection)), (answer) => panels.table(answer, selection.zone));
 }
 
-/** @param {Selection} selection @param {{session: Session, catalog: Catalog}} page */
-function showControls(selection, { session, catalog }) {
+/** @param {Viewer} viewer @param {Selection} selection */
+function showControls({ session, catalog }, selection) {
   const { metric, value, span, keys, table, window } = selection;
-  const options = (/** @type {string[]} */ names) => names.map((name) => make("option", { value: name }, name));
-  show(element("metric"), ...options(catalog.metrics.map((it) => it.name)));
-  show(element("by"), ...options(selection.groups));
-  show(element("own-keys"), ...options(session.keys ?? []));
-  const values = {
-    metric: metric.name,
-    by: selection.by ?? "",
-    from: span.from,
-    to: plusDays(span.until, -1),
-    key: "",
-  };
+  const options = (/** @type {string[]} */ names) => names.map((name) => h("option", { value: name }, name));
+  /** @param {Parameters<typeof change>[0]} changes @param {boolean} isChosen @param {string} words */
+  const choice = (changes, isChosen, words) =>
+    h("button", { type: "button", "aria-pressed": isChosen, onclick: () => choose(changes) }, words);
+  show("metric", ...options(catalog.metrics.map((it) => it.name)));
+  show("by", ...options(selection.groups));
+  const values = { metric: metric.name, by: selection.by ?? "", from: span.from, to: plusDays(span.until, -1) };
   Object.entries(values).forEach(([id, text]) => input(id).value = text);
   input("compare").checked = selection.before !== null;
   const spans = Object.entries(PRESETS).map(([name, [label]]) =>
     choice({ span: name, from: null, to: null, window: null }, name === selection.preset, label)
   );
-  show(element("spans"), ...spans);
-  show(element("windows"), ...selection.windows.map((it) => choice({ window: it }, it === window, it)));
-  const chip = (/** @type {object} */ changes, /** @type {string} */ words) =>
-    make(
-      "li",
-      {},
-      Object.assign(choice(changes, null, words, make("span", { ariaHidden: "true" }, "×")), {
-        title: "Remove this filter",
-      }),
-    );
-  show(
-    element("filters"),
-    ...keys.map((key) => chip({ key: keys.filter((it) => it !== key) }, `${table.partition_by}: ${key}`)),
-    ...selection.filters.map(([column, text]) =>
-      chip({ [filterName(column, text)]: null }, `${column}: ${text ?? "none"}`)
-    ),
-    ...selection.ignored.map((it) => make("li", { className: "warn" }, `▲ Not applied: ${it}`)),
-  );
-  const hasOneKey = session.keys !== null && session.keys.length <= 1;
+  show("spans", ...spans);
+  show("windows", ...selection.windows.map((it) => choice({ window: it }, it === window, it)));
   element("metric-field").hidden = catalog.metrics.length === 1;
-  element("key-field").hidden = hasOneKey;
-  element("leaders").hidden = hasOneKey || keys.length === 1;
+  element("leaders").hidden = hasOneSeller(session) || keys.length === 1;
   element("breakdown").hidden = !selection.by;
   element("by").hidden = selection.groups.length < 2;
-  element("key-name").textContent = table.partition_by;
   element("chart-title").textContent = `${value.name} by ${window}`;
   element("breakdown-title").textContent = `${value.name} by ${selection.groups.length < 2 ? selection.by : ""}`;
   element("leaders-title").textContent = `${value.name} by ${table.partition_by}`;
   document.title = `${value.name} by ${window} – holdfast`;
 }
 
+/** @param {Selection} selection */
+function showFilters({ keys, table, filters, ignored }) {
+  /** @param {Parameters<typeof change>[0]} changes @param {string} words */
+  const chip = (changes, words) => {
+    const attributes = { type: "button", title: "Remove this filter", onclick: () => choose(changes) };
+    return h("li", {}, h("button.chip", attributes, h("span", {}, words), icon("close")));
+  };
+  show(
+    "filters",
+    ...keys.map((key) => chip({ key: keys.filter((it) => it !== key) }, `${table.partition_by}: ${key}`)),
+    ...filters.map(([column, text]) => chip({ [filterName(column, text)]: null }, `${column}: ${text ?? "none"}`)),
+    ...ignored.map((it) => h("li.warn", {}, `▲ Not applied: ${it}`)),
+  );
+}
+
 /**
- * Shows an answer or its failure in a panel, unless the address has changed meanwhile.
- * @template T @param {string} id @param {() => Promise<T>} ask @param {(answer: T) => HTMLElement[]} draw
+ * Shows an answer or its failure in a panel, unless the address or the token has changed meanwhile.
+ * @template T @param {string} id @param {() => Promise<T>} ask @param {(answer: T) => Child[]} draw
  */
 async function fill(id, ask, draw) {
-  const search = location.search;
-  const children = await ask().then(draw).catch((error) => [failure(error)]);
-  if (search === location.search) show(element(id), ...children);
+  const { search } = location;
+  const own = page;
+  const isOwn = () => search === location.search && own === page;
+  const children = await ask().then((answer) => isOwn() ? draw(answer) : []).catch((error) => [failure(error)]);
+  if (isOwn()) show(id, ...children);
 }
 
 async function refresh() {
   clearTimeout(timer);
-  const [own, started, selection] = [++turn, performance.now(), selected()];
+  if (!page?.viewer.catalog.metrics.length) return;
+  const { viewer } = page;
+  const own = ++turn;
+  const started = performance.now();
+  const selection = selected(viewer);
   const isOwn = () => own === turn;
   // The chart goes first: a caller's expensive queries wait for each other.
-  await showChart(selection, isOwn);
-  if (isOwn()) await Promise.all([showFigures(selection), ...showRankings(selection)]);
+  await showChart(viewer, selection, isOwn);
+  if (isOwn()) await Promise.all([showFigures(viewer, selection), ...showRankings(viewer, selection)]);
   if (!isOwn()) return;
   element("main").ariaBusy = "false";
   if (!document.hidden) {
@@ -135,63 +156,27 @@ async function refresh() {
   }
 }
 
-/** @param {Selection} selection @param {() => boolean} isOwn */
-async function showChart(selection, isOwn) {
-  const [search, { span, before, zone, value }] = [location.search, selection];
-  const ask = (/** @type {Range} */ range) => queries.askWhatThereIs((it) => queries.series(selection, it), range);
-  /** @param {Line} line @param {Line | null} earlier @param {string[]} notes @param {string[]} verdict */
-  const draw = (line, earlier, notes, [className, textContent]) => {
-    page?.chart.show(selection, line, earlier);
-    const doubts = (earlier?.marks ?? []).filter((it) => !["fallback", "old"].includes(it.kind));
-    const ofBefore = doubts.map((it) => ({ ...it, label: `Span before: ${it.label.toLowerCase()}` }));
-    show(element("reasons"), ...panels.reasons([...line.marks, ...ofBefore], notes, zone));
-    Object.assign(element("verdict"), { className, textContent });
-  };
-  /** @param {unknown} error @returns {Mark} */
-  const failed = (error) => ({
-    kind: "unavailable",
-    from: -Infinity,
-    to: Infinity,
-    label: "No answer",
-    reason: failure(error).textContent.slice(2),
-  });
-  const earlier = before && ask(before).then(
-    // A line along zero would only hide the axis.
-    (answer) =>
-      answer.rows.length || !answer.quality.exact
-        ? lineOf(selection, before, answer, marksOf(answer.quality, selection))
-        : null,
-    (error) => ({ values: [], marks: [failed(error)] }),
-  );
+/** @param {Viewer} viewer @param {Selection} selection @param {() => boolean} isOwn */
+async function showChart(viewer, selection, isOwn) {
+  const { search } = location;
+  const { locale, session } = viewer;
   try {
-    const answer = await ask(span);
-    if (answer.quality.currency_note && await chooseCurrency(selection, isOwn)) return;
-    const line = lineOf(selection, span, answer, marksOf(answer.quality, selection));
-    const notes = [...answer.quality.notes ?? []];
-    if (value.combined === null) {
-      notes.push(`${value.name} does not add up: it is shown only where a window has one row.`);
-    }
-    // Such windows begin some microseconds beside the jump.
-    if (answer.rows.some(([start]) => /\.\d{6}Z$/.test(String(start)))) {
-      notes.push(`The chart has no place for the hour that clocks in ${zone} skip. The totals have it.`);
-    }
-    if (!answer.rows.length && answer.quality.exact) notes.push("Nothing is counted in this span.");
-    if (isOwn() && drawn?.search !== search) draw(line, null, notes, verdictOf(answer.quality));
-    const lineBefore = await earlier;
+    const numbers = await requests.series(viewer, selection);
+    if (numbers.sql?.quality.currency_note && await chooseCurrency(selection, isOwn)) return;
+    // An answer about measures names no tier and no cause, so SQL is asked if there is something to explain.
+    const { exact, delayed, fallback } = numbers.quality;
+    const isPlain = exact && !delayed && !fallback;
+    const details = numbers.sql ?? (isPlain ? null : await stored.details(selection, !exact).catch(() => null));
     if (!isOwn()) return;
-    drawn = { search, line, before: lineBefore, at: selection.now - (answer.quality.age_ms ?? 0) };
-    draw(line, lineBefore, notes, verdictOf(answer.quality));
-    showModes(answer.quality);
+    drawn = search;
+    const isMoney = requests.offered(viewer, selection, selection.value)?.format === "money";
+    timeline.show({ locale, selection, numbers, details, isMoney });
+    if (session.is_demo && session.is_operator && !isEmbedded) showDrills(details?.quality.modes ?? {}, refresh);
   } catch (error) {
     if (!isOwn()) return;
-    if (error instanceof api.Problem && error.status === 401) needToken(error);
-    if (drawn?.search !== search) return draw({ values: [], marks: [failed(error)] }, null, [], ["bad", "✖ No answer"]);
-    const marks = [...drawn.line.marks.filter((it) => it.kind !== "fallback"), {
-      ...failed(error),
-      kind: /** @type {const} */ ("old"),
-      from: drawn.at,
-    }];
-    draw({ ...drawn.line, marks }, drawn.before, [], ["bad", `✖ As of ${written(drawn.at, "second", zone)}`]);
+    if (Object(error).status === 401) needToken(error);
+    if (drawn === search) timeline.showOld(error);
+    else timeline.showFailure(error);
   }
 }
 
@@ -202,65 +187,50 @@ async function showChart(selection, isOwn) {
 async function chooseCurrency(selection, isOwn) {
   const column = selection.groups.find((it) => /currency/i.test(it));
   if (!column || withCurrency.has(selection.metric.name)) return false;
-  const { rows } = await queries.askWhatThereIs((range) => queries.ranking(selection, column, range), selection.span);
+  const { rows } = await stored.ranking(selection, column);
   if (!isOwn() || !rows.length) return false;
   withCurrency.add(selection.metric.name);
-  const currency = rows[0][0] === null ? null : String(rows[0][0]);
+  const currency = rows[0].groups[0].value;
   change({ [filterName(column, currency)]: currency ?? "" }, false);
   showSelection();
   return true;
 }
 
-/** @param {Selection} selection */
-function showFigures(selection) {
-  const { span, before, now, window, zone } = selection;
-  const ask = (/** @type {Range} */ range) => queries.askWhatThereIs((it) => queries.totals(selection, it), range);
-  // Half a day against a whole one would look like a loss, so only windows that have ended are compared.
-  const ended = span.bounds.filter((at) => at <= now).length - 1;
-  const isRunning = ended < span.bounds.length - 1;
-  const whole = (/** @type {typeof span} */ { from, until, bounds }) => ({
-    from,
-    until: isRunning && ended < bounds.length ? new Date(bounds[ended]).toISOString() : until,
-  });
-  const compared = before && ended > 0 ? Promise.all([ask(whole(span)), ask(whole(before))]).catch(() => null) : null;
-  return fill("figures", () => Promise.all([ask(span), compared]), ([total, both]) => {
-    const dates = before && [before.bounds[0], span.bounds[0] - 1].map((at) => written(at, "date", zone));
-    const isEmpty = both?.[1].quality.exact && both[1].rows[0].every((value) => value === null);
-    const against = isEmpty
-      ? "Nothing is counted in the span before. "
-      : both?.every((it) => it.quality.exact)
-      ? `Changes are against ${[...new Set(dates)].join(" – ")}${
-        isRunning ? `, by whole ${window}s up to the same point` : ""
-      }. `
-      : compared
-      ? "No comparison: one of the two spans is not exact. "
-      : "";
-    const clocks = selection.metric.zone_by ? `each row’s own ${selection.metric.zone_by}` : zone;
-    element("figures-note").textContent = `${against}Days begin by ${clocks}.`;
-    return panels.figures(selection, total, both);
-  });
+/** @param {Viewer} viewer @param {Selection} selection */
+function showFigures(viewer, selection) {
+  const actions = {
+    choose: (/** @type {Aggregate} */ it) => choose({ value: it.name }),
+    canCount: (/** @type {Aggregate} */ it) => requests.isMeasure(viewer, selection, it),
+  };
+  const draw = (/** @type {Numbers[]} */ answers) => {
+    show("figures-note", panels.figuresNote(viewer.locale, selection, answers[0]));
+    return panels.figures(viewer.locale, selection, answers, actions);
+  };
+  const own = turn;
+  const late = (/** @type {Numbers[]} */ answers) => own === turn && show("figures", ...draw(answers));
+  return fill("figures", () => requests.totals(viewer, selection, late), draw);
 }
 
-/** @param {Selection} selection */
-function showRankings(selection) {
-  /** @param {string} id @param {string} column @param {(name: string | null) => object} changesFor */
-  const rank = (id, column, changesFor) => {
+/** @param {Viewer} viewer @param {Selection} selection */
+function showRankings(viewer, selection) {
+  /** @param {string} id @param {string} column @param {(name: string | null) => void} pick */
+  const rank = (id, column, pick) => {
     if (element(id).hidden) return Promise.resolve();
-    const ask = () => queries.askWhatThereIs((range) => queries.ranking(selection, column, range), selection.span);
-    return fill(`${id}-answer`, ask, (answer) => panels.ranking(answer, changesFor));
+    const ask = () => requests.ranking(viewer, selection, column);
+    return fill(`${id}-answer`, ask, (numbers) => panels.ranking(viewer.locale, numbers, pick));
   };
   const by = selection.by ?? "";
   return [
-    rank("breakdown", by, (name) => ({ [filterName(by, name)]: name ?? "" })),
-    rank("leaders", selection.table.partition_by, (key) => ({ key })),
+    rank("breakdown", by, (name) => choose({ [filterName(by, name)]: name ?? "" })),
+    rank("leaders", selection.table.partition_by, (key) => choose({ key })),
   ];
 }
 
-/** @param {Selection} selection @param {Session} session */
-function showRows(selection, session) {
+/** @param {Viewer} viewer @param {Selection} selection */
+function showRows({ session }, selection) {
   const { at, table, metric, window, zone } = selection;
   element("rows").hidden = at === null;
-  show(element("rows-answer"));
+  show("rows-answer");
   if (at === null) return;
   const name = queries.hasRows(selection, session) ? table.name : `${metric.name}_${window}`;
   element("rows-title").textContent = `${name}: ${written(at, window, zone)}`;
@@ -277,7 +247,7 @@ function showTrouble(words) {
   Object.assign(element("trouble"), { hidden: !words, textContent: words });
 }
 
-/** @param {api.Problem} problem */
+/** @param {unknown} problem */
 function needToken(problem) {
   if (isEmbedded) {
     // If the host's tokens are refused, it must not be asked without a pause.
@@ -288,8 +258,8 @@ function needToken(problem) {
     };
     tokenTimer = setTimeout(ask, askedForTokenAt + RETRY_MS - performance.now());
   }
-  if (isEmbedded || api.hasToken()) showTrouble(api.hasToken() ? `✖ ${problem.message}` : "Waiting for a token …");
-  else location.replace(`/login?${new URLSearchParams({ next: location.pathname + location.search })}`);
+  if (isEmbedded || ownToken()) showTrouble(ownToken() ? `✖ ${messageOf(problem)}` : "Waiting for a token …");
+  else goToLogin();
 }
 
 function listen() {
@@ -299,21 +269,12 @@ function listen() {
       event.preventDefault();
       act();
     });
-  /** @param {string} id @param {(selection: Selection, session: Session) => Query} query */
-  const offerCsv = (id, query) =>
+  /** @param {string} id @param {(viewer: Viewer, selection: Selection) => Promise<void>} save */
+  const offerCsv = (id, save) =>
     on(id, "click", () => {
-      const selection = selected();
-      if (page) {
-        api.download(query(selection, page.session), selection.metric.name).then(
-          () => "",
-          (error) => `✖ ${error.message}`,
-        ).then(showTrouble);
-      }
+      if (!page) return;
+      save(page.viewer, selected(page.viewer)).then(() => "", (error) => `✖ ${messageOf(error)}`).then(showTrouble);
     });
-  element("main").addEventListener("click", ({ target }) => {
-    const changes = target instanceof Element && target.closest("button")?.dataset.changes;
-    if (changes) choose(JSON.parse(changes));
-  });
   on("metric", "change", () => {
     const ofOtherMetric = [...address().keys()].filter((name) =>
       /^(value|window|by|sql|where\..*|null\..*)$/s.test(name)
@@ -327,78 +288,67 @@ function listen() {
       if (from >= "1970") choose({ from, to, span: null, window: null });
     });
   }
-  const addKey = () => {
-    const key = input("key").value.trim();
-    if (key) choose({ key: [...new Set([...selected().keys, key])] });
-  };
-  on("key", "change", addKey);
-  on("controls", "submit", addKey);
+  on("controls", "submit", () => {});
   on("by", "change", () => choose({ by: input("by").value }));
   on("compare", "change", () => choose({ compare: input("compare").checked ? null : "no" }));
   on("sql-form", "submit", () => choose({ sql: sql.value }));
   on("sql-reset", "click", () => choose({ sql: null }));
   on("rows-close", "click", () => {
     choose({});
-    element("chart").focus();
+    /** @type {HTMLElement | null} */ (element("chart").querySelector("[tabindex]"))?.focus();
   });
-  offerCsv("download", queries.seriesAsShown);
-  offerCsv("sql-download", ownQuery);
-  offerCsv("rows-download", (selection, session) => queries.rowsAt(selection, session, selection.at ?? 0, ""));
+  offerCsv("download", requests.saveSeries);
+  offerCsv("sql-download", (_, selection) => api.download(ownQuery(selection), selection.metric.name));
+  offerCsv(
+    "rows-download",
+    ({ session }, it) => api.download(queries.rowsAt(it, session, it.at ?? 0, ""), it.metric.name),
+  );
   addEventListener("popstate", () => takeToken() || !page ? begin() : showSelection());
   document.addEventListener("visibilitychange", () => page && !document.hidden && refresh());
   // Only sites of [http] cors_origins can be the parent.
   addEventListener("message", ({ source, data }) => {
     if (!isEmbedded || source !== parent || data?.holdfast !== "token" || typeof data.token !== "string") return;
-    api.useToken(data.token);
+    useToken(data.token);
     begin();
   });
   const tellHeight = () => parent.postMessage({ holdfast: "height", pixels: document.body.offsetHeight }, "*");
   if (isEmbedded) new ResizeObserver(tellHeight).observe(document.body);
 }
 
-/** A fragment is sent to no server. It leaves the address at once, so that nobody shares it with a link. */
-function takeToken() {
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
-  if (!token) return false;
-  api.useToken(token);
-  history.replaceState(null, "", location.pathname + location.search);
-  return true;
-}
-
 async function begin() {
   clearTimeout(timer);
+  const own = ++beginning;
   try {
-    const [session, catalog] = await api.begin();
-    showTrouble(catalog.metrics.length || catalog.views?.length ? "" : "This cluster has no metrics yet.");
-    element("main").classList.toggle("only-views", !catalog.metrics.length);
+    const viewer = await askViewer(await askSession(), navigator.language);
+    if (own !== beginning) return;
+    showTrouble(viewer.hasNumbers ? "" : "This cluster has no metrics yet.");
+    element("main").classList.toggle("only-views", !viewer.catalog.metrics.length);
     element("main").hidden = false;
-    element("status-link").hidden = !session.is_operator;
-    element("logout").hidden = session.name === null || api.hasToken();
-    element("who").textContent = session.name;
-    forgetView();
-    if (!catalog.metrics.length) return showView({ catalog, span: null, keys: [] });
-    if (!page && session.is_demo && session.is_operator && !isEmbedded) offerDrills(refresh);
-    const chart = page?.chart ?? new Chart((at) => {
-      choose({ at: new Date(at).toISOString() });
-      element("rows-title").focus();
+    if (!isEmbedded) showHeader(viewer);
+    const picker = new SellerPicker(element("seller"), viewer, {
+      choose: (key) => choose({ key }),
+      takesSeveral: true,
     });
+    element("key-field").hidden = !isEmbedded || element("seller").hidden;
     // Another token may be another merchant's.
+    forgetView();
     drawn = null;
-    page = { session, catalog, chart, clockAheadMs: session.now_ms - Date.now() };
+    page = { viewer, picker };
     showSelection();
   } catch (error) {
-    if (error instanceof api.Problem && error.status === 401) return needToken(error);
-    showTrouble(failure(error).textContent);
-    element("logout").hidden = api.hasToken();
-    if (!(error instanceof api.Problem && error.status === 403)) timer = setTimeout(begin, RETRY_MS);
+    if (own !== beginning) return;
+    const { status } = /** @type {Problem} */ (error);
+    if (status === 401) return needToken(error);
+    showTrouble(`✖ ${messageOf(error)}`);
+    if (!isEmbedded) showHeader(null);
+    if (status !== 403) timer = setTimeout(begin, RETRY_MS);
   }
 }
 
 document.documentElement.dataset.theme = address().get("theme") ?? "";
 document.body.classList.toggle("embedded", isEmbedded);
-element("top").hidden = isEmbedded;
+// A frame has no header.
+if (isEmbedded) element("key-field").append(element("seller"));
 takeToken();
-// A token from the address would not come along.
-if (!api.hasToken()) element("status-link").before(make("a", { href: "/dashboard" }, "Dashboard"));
 listen();
 begin();

@@ -1,6 +1,7 @@
-// Turns an answer's quality into marks: where in time the numbers are not what they seem, and why.
+// An answer's quality in an operator's words: where in time the numbers are not what they seem, and why.
 
-/** @import {Quality} from "./api.js" */
+/** @import {Doubt, Quality} from "../dashboard/client.js" */
+/** @import {SqlQuality} from "./api.js" */
 /** @import {Selection} from "./selection.js" */
 import { DAY_MS, plusDays, startOf, written } from "./days.js";
 
@@ -19,7 +20,7 @@ const WITHOUT = { mq: "new rows go straight to kv", kv: "new rows go to the bypa
 /** @type {Record<string, string>} */
 const SOURCES = { local: "this node’s memory", state: "the slaves’ memory", precomputed: "a precomputed answer" };
 
-/** @param {Quality} quality @param {Selection} selection @returns {Mark[]} */
+/** @param {SqlQuality} quality @param {Selection} selection @returns {Mark[]} */
 export function marksOf(quality, { zone, metric, now }) {
   /** @type {Mark[]} */
   const marks = [];
@@ -65,26 +66,58 @@ export function marksOf(quality, { zone, metric, now }) {
   return marks;
 }
 
-/** @param {Quality} quality */
+/** @param {SqlQuality} quality */
 function isOld(quality) {
   return (quality.age_ms ?? 0) > OLD_MS;
 }
 
-/** Are the numbers of this time in doubt? @param {Mark[]} marks @param {number} from @param {number} to */
-export function doubtsAt(marks, from, to) {
-  return marks.filter((it) => it.kind !== "fallback" && it.from < to && from < it.to);
+/** @param {Mark} mark */
+export function isDoubt({ kind }) {
+  return kind !== "fallback" && kind !== "old";
 }
 
-/** A level and a few words; never a colour alone. @param {Quality} quality @returns {[string, string]} */
-export function verdictOf(quality, mayBeAmount = true) {
-  const seconds = Math.round((quality.age_ms ?? 0) / 1000);
+/** @param {unknown} error */
+export function messageOf(error) {
+  // The client also suspects `cors_origins`, which cannot be the cause here.
+  if (Object(error).status === 0) return "the server does not answer";
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** @param {unknown} error @returns {Mark} */
+export function markOfFailure(error) {
+  return { kind: "unavailable", from: -Infinity, to: Infinity, label: "No answer", reason: messageOf(error) };
+}
+
+/** As the dashboard's components take them, and within these times. @param {Mark[]} marks @param {number[]} bounds @returns {Doubt[]} */
+export function doubtsOfMarks(marks, bounds) {
+  const within = (/** @type {number} */ at) =>
+    new Date(Math.min(Math.max(at, bounds[0]), bounds[bounds.length - 1])).toISOString();
+  return marks.filter(isDoubt).map(({ kind, from, to }) => ({
+    kind: /** @type {Doubt["kind"]} */ (kind),
+    from: within(from),
+    to: within(to),
+  }));
+}
+
+/** @param {SqlQuality} quality @param {Doubt[]} doubts @returns {Quality} */
+export function qualityOf(quality, doubts) {
+  const fallback = Object.values(quality.modes).some((it) => it !== "normal");
+  return { exact: quality.exact && !doubts.length, as_of: quality.as_of, delayed: isOld(quality), fallback, doubts };
+}
+
+/**
+ * A level and a few words; never a colour alone.
+ * @param {{isExact: boolean, isMixed: boolean, ageMs: number}} state @returns {{level: string, words: string}}
+ */
+export function verdictOf({ isExact, isMixed, ageMs }) {
+  const seconds = Math.round(ageMs / 1000);
   const age = seconds < 120
     ? `${seconds} s`
     : seconds < 7200
     ? `${Math.round(seconds / 60)} min`
     : `${Math.round(seconds / 3600)} h`;
-  if (mayBeAmount && quality.currency_note) return ["warn", "▲ Mixed currencies"];
-  if (!quality.exact) return ["warn", "▲ Not exact"];
-  if (isOld(quality)) return ["bad", `✖ ${age} old`];
-  return ["good", seconds < 3 ? "✓ Exact, live" : `✓ Exact as of ${age} ago`];
+  if (isMixed) return { level: "warn", words: "▲ Mixed currencies" };
+  if (!isExact) return { level: "warn", words: "▲ Not exact" };
+  if (ageMs > OLD_MS) return { level: "bad", words: `✖ ${age} old` };
+  return { level: "good", words: seconds < 3 ? "✓ Exact, live" : `✓ Exact as of ${age} ago` };
 }

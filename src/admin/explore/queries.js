@@ -1,8 +1,10 @@
-// The queries behind each part of the page. Names are quoted and values are parameters, so neither is ever read as SQL.
+// The page's SQL: for its panel, for the rows behind a point, and for what is no measure.
+// Names are quoted and values are parameters, so neither is ever read as SQL.
 
-/** @import {Aggregate, Answer, Query, Session} from "./api.js" */
+/** @import {Aggregate, Session} from "../shell/session.js" */
+/** @import {Answer, Query} from "./api.js" */
 /** @import {Selection} from "./selection.js" */
-import { ask, Problem } from "./api.js";
+import { ask } from "./api.js";
 import { plusDays } from "./days.js";
 
 /** Days as the cluster writes them, or an instant in RFC 3339; `until` is left out. @typedef {{from: string, until: string}} Range */
@@ -52,9 +54,9 @@ export function seriesAsShown(selection) {
   return series(selection, selection.span, start);
 }
 
-/** @param {Selection} selection @param {Range} range */
-export function totals(selection, range) {
-  return ofMetric(selection, selection.metric.select.map(selected).join(", "), range);
+/** @param {Selection} selection @param {Aggregate[]} aggregates @param {Range} range */
+export function totals(selection, aggregates, range) {
+  return ofMetric(selection, aggregates.map(selected).join(", "), range);
 }
 
 /** One more than is shown, which tells that there are more. @param {Selection} selection @param {string} column @param {Range} range */
@@ -113,8 +115,8 @@ export async function askWhatThereIs(query, range) {
   try {
     return await ask(query(range));
   } catch (error) {
-    const from = error instanceof Problem && error.code === "cold-unavailable" ? error.firstDay : undefined;
-    if (!from || from <= range.from) throw error;
+    const { code, first_day: from } = Object(error).document ?? {};
+    if (code !== "cold-unavailable" || !from || from <= range.from) throw error;
     const answer = await ask(query({ ...range, from }));
     const reason = "these days are only in the cold tier, which cannot be read now";
     answer.quality.exact = false;

@@ -1,12 +1,13 @@
 // What the page shows. All of it is in the address, so that a link shows the same to somebody else.
 
-/** @import {Aggregate, Catalog, Metric, Session, Table} from "./api.js" */
+/** @import {Aggregate, Catalog, Metric, Session, Table} from "../shell/session.js" */
 import * as days from "./days.js";
 
 /**
  * Whole windows. `bounds` has their starts and the end of the last.
  * @typedef {{from: string, until: string, bounds: number[]}} Span
- * @typedef {{metric: Metric, table: Table, value: Aggregate, zone: string, now: number, preset: string | null,
+ * `ownZone` is the one that days begin by, where a token names it for a metric with `zone_by`; else it is `zone`.
+ * @typedef {{metric: Metric, table: Table, value: Aggregate, zone: string, ownZone: string, now: number, preset: string | null,
  *   window: string, windows: string[], span: Span, before: Span | null, keys: string[],
  *   filters: [string, string | null][], groups: string[], by: string | undefined, at: number | null,
  *   ignored: string[]}} Selection
@@ -62,7 +63,8 @@ export function read(catalog, session, instant) {
   const value = chosen("value", metric.select, (it) => it.name) ??
     metric.select.find((it) => it.function === "sum") ?? metric.select[0];
   // Windows by a merchant's own clocks look like the cluster's, and so must the time.
-  const now = days.instantOf(days.clockOf(instant, (metric.zone_by && session.timezone) || zone), zone);
+  const ownZone = (metric.zone_by && session.timezone) || zone;
+  const now = days.instantOf(days.clockOf(instant, ownZone), zone);
 
   const [from, to] = [params.get("from"), params.get("to")];
   const dates = days.isDay(from) && days.isDay(to) && from <= to ? [from, to] : null;
@@ -91,7 +93,7 @@ export function read(catalog, session, instant) {
   }
   const at = Date.parse(params.get("at") ?? "");
   return {
-    ...{ metric, table, value, zone, now, preset, window, windows, span, filters, groups, ignored },
+    ...{ metric, table, value, zone, ownZone, now, preset, window, windows, span, filters, groups, ignored },
     before: params.get("compare") === "no" ? null : spanBefore(window, span, zone),
     keys: params.getAll("key"),
     by: chosen("by", groups) ?? groups[0],

@@ -1,9 +1,12 @@
 // The panel of views: the rows of one, or their sums by a column. It asks only when a choice changes, since views read rows.
 
-/** @import {Catalog, Column, Query, View} from "./api.js" */
+/** @import {Catalog, Column, View} from "../shell/session.js" */
+/** @import {Query} from "./api.js" */
 /** @import {Range} from "./queries.js" */
+import { h } from "../dashboard/dom.js";
+import { element } from "../shell/header.js";
 import * as api from "./api.js";
-import { element, failure, make, show, table } from "./panels.js";
+import { failure, show, table } from "./panels.js";
 import { MOST_ROWS, quoted } from "./queries.js";
 import { address, change } from "./selection.js";
 
@@ -27,7 +30,8 @@ export async function showView(context) {
   const view = offer("view", "Choose one", views, context);
   const by = offer("view-by", "Nothing: show rows", view?.columns ?? [], context);
   const sum = offer("view-sum", "Nothing", view?.columns.filter(addsUp) ?? [], context);
-  const [name, place, time] = [address().get("view"), element("view-answer"), view?.columns.find(isTime)];
+  const name = address().get("view");
+  const time = view?.columns.find(isTime);
   element("views").hidden = !views.length && !name;
   element("view-by-field").hidden = element("view-download").hidden = !view;
   element("view-sum-field").hidden = !by;
@@ -38,17 +42,17 @@ export async function showView(context) {
     : "Of all days.";
   if (!view) {
     forgetView();
-    return show(place, ...name ? [failure(`there is no view ${name}`)] : []);
+    return show("view-answer", name && failure(`there is no view ${name}`));
   }
   const query = queryOf(view, by, sum, context);
   element("view-download").onclick = () =>
-    api.download(query, view.name).catch((error) => place.append(failure(error)));
+    api.download(query, view.name).catch((error) => show("view-note", failure(error)));
   if (JSON.stringify(query) === JSON.stringify(asked)) return;
   asked = query;
-  show(place, make("p", { className: "quiet" }, "Asking …"));
+  show("view-answer", h("p.quiet", {}, "Asking …"));
   const answer = api.ask({ ...query, sql: `${query.sql} limit ${MOST_ROWS + 1}` });
   const children = await answer.then((it) => table(it, timezone), (error) => [failure(error)]);
-  if (query === asked) show(place, ...children);
+  if (query === asked) show("view-answer", ...children);
 }
 
 /**
@@ -57,7 +61,7 @@ export async function showView(context) {
  */
 function offer(id, none, all, context) {
   const chosen = all.find((it) => it.name === address().get(id));
-  show(menu(id), make("option", { value: "" }, none), ...all.map(({ name }) => make("option", { value: name }, name)));
+  show(id, h("option", { value: "" }, none), ...all.map(({ name }) => h("option", { value: name }, name)));
   menu(id).value = chosen?.name ?? "";
   menu(id).onchange = () => {
     change({ ...id === "view" && { "view-by": null, "view-sum": null }, [id]: menu(id).value || null });

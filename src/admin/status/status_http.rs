@@ -37,7 +37,7 @@ pub struct AdminState {
 
 /// The page loads only files from its own host, and has no inline scripts or styles.
 const PAGE_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; \
-                           base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+                           base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// Changes with the page's files, so that browsers can cache them for ever.
 static ASSETS: LazyLock<String> = LazyLock::new(|| {

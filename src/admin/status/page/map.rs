@@ -25,7 +25,7 @@ pub fn partitions(view: &ClusterView) -> Markup {
     html! {
         p.legend { (summary(&rows)) }
         // The table below has the same for screen readers.
-        ol #map class=(size) tabindex="0" role="group" aria-label="Map of partitions; move with the arrow keys"
+        ol #map class=(size) tabindex="0" aria-label="Map of partitions; move with the arrow keys"
             aria-describedby="map-details" {
             @for cell in rows.chunks(per_cell) { (show(&owners, cell)) }
         }

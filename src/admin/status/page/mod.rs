@@ -18,9 +18,10 @@ use super::user_view;
 use super::view::{ClusterView, Complaint, Level};
 use crate::access::scopes::Grant;
 use crate::format::clock;
+use crate::shell::{self, Page, Viewer};
 
 /// Files that the page loads.
-pub const STYLE: &str = include_str!("page.css");
+pub const STYLE: &str = concat!(include_str!("../../shell/shell.css"), include_str!("page.css"));
 pub const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("numbers.js"), include_str!("alerts.js"));
 pub const ICON: &str = include_str!("page.svg");
 
@@ -63,6 +64,12 @@ pub fn title(view: &ClusterView) -> String {
 /// The whole page. `assets` is the version of its files. `grant`: `None` if there are no tokens.
 pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
     let may_get = |path: &str| grant.is_none_or(|grant| grant.allows("GET", path));
+    let icon = format!("/page.svg?{assets}");
+    let has_numbers = numbers::answers_queries(view) && may_get("/api/v1/query");
+    let viewer = Viewer {
+        name: grant.map(|grant| grant.caller.name.as_str()),
+        pages: if has_numbers { &[Page::Dashboard, Page::Explore, Page::Status] } else { &[Page::Status] },
+    };
     let parts = parts(view);
     let content = |id: &str| {
         let part = parts.iter().find(|part| part.id == id);
@@ -77,24 +84,13 @@ pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
                 meta name="color-scheme" content="light dark";
                 noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); }
                 title { (title(view)) }
-                link rel="icon" href={ "/page.svg?" (assets) } type="image/svg+xml";
+                link rel="icon" href=(icon) type="image/svg+xml";
                 link rel="stylesheet" href={ "/page.css?" (assets) };
                 script src={ "/page.js?" (assets) } defer {}
             }
             body {
                 a.skip href="#main" { "Skip to the cluster's state" }
-                header {
-                    p.brand { b { "holdfast" } " " span { (view.name) } }
-                    nav aria-label="Documents" {
-                        @if may_get("/docs/") { a href="/docs/" { "API" } }
-                        a href="/metrics" { "Metrics" }
-                        a href="/api/v1/cluster" { "JSON" }
-                    }
-                    p #live data-state="still" {
-                        span.dot aria-hidden="true" {}
-                        span #live-words { noscript { "reloads every " (RELOAD_SECONDS) " s" } }
-                    }
-                }
+                (shell::header(Page::Status, Some(&viewer), &icon, &tools(view, may_get("/docs/"))))
                 main #main tabindex="-1" {
                     div #headline aria-live="polite" aria-atomic="true" { (content("headline")) }
                     section #advice aria-label="What is wrong and what to do" { (content("advice")) }
@@ -108,6 +104,22 @@ pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
                 }
                 footer #made { (content("made")) }
             }
+        }
+    }
+}
+
+/// The page's own part of the header.
+fn tools(view: &ClusterView, has_docs: bool) -> Markup {
+    html! {
+        p { b { (view.name) } }
+        p #live data-state="still" {
+            span.dot aria-hidden="true" {}
+            span #live-words { noscript { "reloads every " (RELOAD_SECONDS) " s" } }
+        }
+        p.documents {
+            @if has_docs { a href="/docs/" { "API" } }
+            a href="/metrics" { "Metrics" }
+            a href="/api/v1/cluster" { "JSON" }
         }
     }
 }

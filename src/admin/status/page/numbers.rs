@@ -7,10 +7,18 @@ use maud::{Markup, html};
 
 use crate::status::view::{ClusterView, NodeView};
 
+fn does_query(node: &&NodeView) -> bool {
+    node.roles.iter().any(|role| role == "query")
+}
+
+/// Does the node that shows the page?
+pub fn answers_queries(view: &ClusterView) -> bool {
+    view.nodes.iter().filter(does_query).any(|node| node.name == view.answered_by)
+}
+
 /// `may_get`: does the viewer's token allow this path?
 pub fn numbers(view: &ClusterView, may_get: &dyn Fn(&str) -> bool) -> Markup {
-    let does_query = |node: &&NodeView| node.roles.iter().any(|role| role == "query");
-    let is_here = view.nodes.iter().filter(does_query).any(|node| node.name == view.answered_by);
+    let is_here = answers_queries(view);
     let others = view.nodes.iter().filter(does_query).filter(|node| !node.http.is_empty());
     html! {
         @if is_here && may_get("/api/v1/alerts") {

@@ -78,7 +78,7 @@ fn names_and_texts_are_escaped_and_nothing_is_inline_or_foreign() {
     state.incidents[0].text = "<script>alert(1)</script>".to_owned();
     state.tiers[1].1.reason = "\"><img src=x onerror=alert(1)>".to_owned();
     let page = html_of(&state, 64);
-    assert!(!page.contains("<script>alert") && !page.contains("<img"), "escaped");
+    assert!(!page.contains("<script>alert") && !page.contains("<img src=x"), "escaped");
     assert!(
         !page.contains(" style=") && !page.contains(" onclick=") && !page.contains("<style"),
         "the policy forbids it"
@@ -87,6 +87,17 @@ fn names_and_texts_are_escaped_and_nothing_is_inline_or_foreign() {
     let foreign: Vec<&str> =
         foreign.filter(|link| !link.starts_with("http://127.0.0.1") && !link.starts_with("http-equiv")).collect();
     assert!(foreign.is_empty(), "{foreign:?}");
+}
+
+#[test]
+fn only_a_node_that_answers_queries_leads_to_the_pages_with_numbers() {
+    let mut view = ClusterView::of(&healthy(4, 64, NOW_MS), about(64, NOW_MS));
+    view.answered_by = view.nodes[0].name.clone();
+    for (role, leads) in [("query", true), ("gate", false)] {
+        view.nodes[0].roles = vec![role.into()];
+        let page = page(&view, "1", None).into_string();
+        assert_eq!(["href=\"/explore\"", "href=\"/dashboard\""].map(|link| page.contains(link)), [leads; 2], "{role}");
+    }
 }
 
 #[test]

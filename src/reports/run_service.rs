@@ -139,7 +139,8 @@ impl<'a> ReportRun<'a> {
         if quality.as_of_ms.is_none() && !quality.exact {
             return Err(QueryError::QualityNotMet(quality.first_reason()));
         }
-        let shifts_times = reach != RowReach::OwnWindow || self.caller.timezone.is_some();
+        let has_other_clocks = clocks::other_than_clusters(self.caller.timezone, self.catalog).is_some();
+        let shifts_times = reach != RowReach::OwnWindow || has_other_clocks;
         let quality = TileQuality::of(&quality, self.catalog.calendar(), shifts_times);
         Ok(TileAnswer { rows, quality, has_only_top_groups: false })
     }

@@ -85,12 +85,14 @@ impl MeasureTable<'_> {
             for (key, slot) in self.figures.iter().filter(|it| is_own(it)).flat_map(Figures::filled) {
                 filled.entry(slot).or_default().insert(key);
             }
-            let mut all_keys: BTreeSet<_> = filled.values().flatten().copied().collect();
+            let with_rows = |line: &TableLine| -> BTreeSet<_> {
+                let slots = [line.value].into_iter().chain(line.previous);
+                slots.filter_map(|slot| filled.get(&slot)).flatten().copied().collect()
+            };
+            let mut all_keys: BTreeSet<_> = lines.iter().flat_map(with_rows).collect();
             all_keys.extend(all_keys.is_empty().then_some(&no_currency));
             for line in &lines {
-                let slots = [line.value].into_iter().chain(line.previous);
-                let with_rows = || slots.filter_map(|slot| filled.get(&slot)).flatten().copied().collect();
-                for key in if line.is_sparse { with_rows() } else { all_keys.clone() } {
+                for key in if line.is_sparse { with_rows(line) } else { all_keys.clone() } {
                     let row = rows.entry((line.value.window, key)).or_insert_with(|| self.empty_row(line, key));
                     for (figures, cell) in self.figures.iter().zip(&mut row.cells).filter(|(it, _)| is_own(it)) {
                         *cell = TableCell::of(figures, key, line);

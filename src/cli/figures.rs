@@ -78,7 +78,7 @@ impl fmt::Display for AnswerDays {
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Quality {
+pub struct FiguresQuality {
     exact: bool,
     as_of: Option<String>,
     delayed: bool,
@@ -93,7 +93,7 @@ struct Doubt {
     to: Option<String>,
 }
 
-impl Quality {
+impl FiguresQuality {
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.fallback {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::Outcome;
 use super::client::{Client, ServerAddress};
 use super::failure::{CommandFailure, Exit};
-use super::figures::{AnswerDays, Quality, SpanArgs, one_line};
+use super::figures::{AnswerDays, FiguresQuality, SpanArgs, one_line};
 use super::output::{print, print_data};
 use super::query::QueryOutput;
 use super::table::{Align, render};
@@ -64,7 +64,7 @@ struct Answer {
     measures: Vec<Named>,
     rows: Vec<Row>,
     row_count: usize,
-    quality: Quality,
+    quality: FiguresQuality,
 }
 
 #[derive(Debug, Deserialize)]
@@ -121,7 +121,7 @@ impl MeasureArgs {
         let header = response.headers().get("Holdfast-Quality").and_then(|it| it.to_str().ok()).map(str::to_owned);
         let text = response.text().await.map_err(|error| client.unreachable(&error))?;
         let notes = match header {
-            Some(quality) => print_data(&text).and_then(|()| parsed::<Quality>(&quality))?.notes(),
+            Some(quality) => print_data(&text).and_then(|()| parsed::<FiguresQuality>(&quality))?.notes(),
             None => {
                 let answer: Answer = parsed(&text)?;
                 match self.output {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Outcome;
 use super::client::ServerAddress;
 use super::failure::CommandFailure;
-use super::figures::{AnswerDays, Quality, SpanArgs, one_line};
+use super::figures::{AnswerDays, FiguresQuality, SpanArgs, one_line};
 use super::output::{print, print_data};
 use super::table::{Align, render};
 
@@ -65,7 +65,7 @@ struct Answer {
     rest: Part,
     #[serde(default)]
     shared: bool,
-    quality: Quality,
+    quality: FiguresQuality,
 }
 
 #[derive(Debug, Deserialize)]

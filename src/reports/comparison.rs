@@ -11,7 +11,7 @@ use crate::request::MeasureRequest;
 use crate::values::{amount, text_of, whole_number};
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
-use holdfast_query::sql::builder::{SqlExpr, SqlSelect, SqlTable, column, count_rows, number};
+use holdfast_query::sql::builder::{SqlExpr, SqlFrom, SqlSelect, column, count_rows, number};
 
 /// The currency. Then come the number of rows of each span, for each measure and span its value and its amounts without a rate, and the keys.
 const LEADING_COLUMNS: usize = 1;
@@ -60,7 +60,7 @@ pub fn column_name(place: usize) -> String {
 }
 
 /// Its columns are named after their places.
-pub fn numbered(columns: Vec<SqlExpr>, from: SqlTable) -> SqlSelect {
+pub fn numbered(columns: Vec<SqlExpr>, from: SqlFrom) -> SqlSelect {
     SqlSelect::new(columns.into_iter().enumerate().map(|(place, value)| value.named(&column_name(place))), from)
 }
 

@@ -17,7 +17,7 @@ use crate::document::{
     DashboardDocument, DashboardEntry, MeasureDocument, ShownColumn, ShownFilter, ShownValue, SpansDocument,
     TileContent, TileDocument, TileProblem,
 };
-use crate::filter::RowFilter;
+use crate::filter::ColumnFilter;
 use crate::names::{self, Unnamed, column_label};
 use crate::queries::{QueryPlace, TileAnswer, TileQueries, TileQuery};
 use crate::request::RequestScope;
@@ -178,7 +178,7 @@ impl ReportRun<'_> {
     }
 
     /// No name is looked up: the caller could ask for that of any id.
-    fn shown_filter(&self, filter: &RowFilter) -> ShownFilter {
+    fn shown_filter(&self, filter: &ColumnFilter) -> ShownFilter {
         let ShownColumn { name, label, .. } = self.shown_column(&filter.column.name);
         let written = filter.chosen().iter().map(|value| value.as_ref().map(|it| it.written.clone()));
         let mut values: Vec<_> = written.map(|value| ShownValue { value, label: None }).collect();

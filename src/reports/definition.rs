@@ -209,3 +209,7 @@ impl Dashboard {
         caller.sees_rows || sources.iter().all(|source| rights::may_aggregate(source, caller, catalog))
     }
 }
+
+#[cfg(test)]
+#[path = "definition_tests.rs"]
+mod tests;

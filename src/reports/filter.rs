@@ -14,7 +14,7 @@ const MOST_DIGITS: usize = 28;
 pub const MOST_VALUES: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RowFilter {
+pub struct ColumnFilter {
     pub column: Dimension,
     pub test: FilterTest,
 }
@@ -74,8 +74,8 @@ pub fn are_alike(one: &Dimension, other: &Dimension) -> bool {
 pub fn from_pairs<'a>(
     pairs: impl IntoIterator<Item = &'a str>,
     find: impl Fn(&str) -> Result<Dimension, String>,
-) -> Result<Vec<RowFilter>, String> {
-    let mut filters: Vec<RowFilter> = Vec::new();
+) -> Result<Vec<ColumnFilter>, String> {
+    let mut filters: Vec<ColumnFilter> = Vec::new();
     for (count, pair) in pairs.into_iter().enumerate() {
         if count == MOST_VALUES {
             return Err(format!("at most {MOST_VALUES} of `filter`"));
@@ -84,14 +84,14 @@ pub fn from_pairs<'a>(
         let column = find(name)?;
         let value = written.map(|written| FilterValue::new(written, &column)).transpose()?;
         match filters.iter_mut().find(|it| it.column == column) {
-            Some(RowFilter { test: FilterTest::In(values), .. }) => values.push(value),
-            _ => filters.push(RowFilter { column, test: FilterTest::In(vec![value]) }),
+            Some(ColumnFilter { test: FilterTest::In(values), .. }) => values.push(value),
+            _ => filters.push(ColumnFilter { column, test: FilterTest::In(vec![value]) }),
         }
     }
     Ok(filters)
 }
 
-impl RowFilter {
+impl ColumnFilter {
     /// Those that alone pass, if it names them.
     pub fn chosen(&self) -> &[Option<FilterValue>] {
         if let FilterTest::In(values) = &self.test { values } else { &[] }

@@ -22,7 +22,7 @@ use crate::csv::CsvTable;
 use crate::definition::Dashboard;
 use crate::definitions_service;
 use crate::document::{ListedMeasure, MeasureAnswer, MeasureList, RowsAnswer};
-use crate::filter::RowFilter;
+use crate::filter::ColumnFilter;
 use crate::ordering::OrderNames;
 use crate::period::{AFTER, Period};
 use crate::request::{MeasureRequest, RequestScope};
@@ -278,7 +278,7 @@ pub async fn measure_rows(
 fn rows_request<'a>(
     body: &RowsBody,
     measure: &'a Measure,
-    filters: Vec<RowFilter>,
+    filters: Vec<ColumnFilter>,
     run: &ReportRun<'_>,
 ) -> Result<RowsRequest<'a>, String> {
     let sources = measure.counted_rows().len();

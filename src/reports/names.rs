@@ -12,7 +12,7 @@ use holdfast_model::suggestions::advice;
 
 use crate::comparison::numbered;
 use crate::values::text_of;
-use holdfast_query::sql::builder::{SqlSelect, SqlTable, SqlType, call, column, number, text};
+use holdfast_query::sql::builder::{SqlCast, SqlFrom, SqlSelect, call, column, number, text};
 
 #[derive(Debug)]
 pub struct NameTable {
@@ -57,8 +57,8 @@ impl NameTable {
         let values: Vec<_> = ids.iter().filter_map(value).collect();
         // Reads only these ids, whatever the collation. Another spelling may be another merchant's.
         let key = if self.is_key_text { column(&self.key).by_bytes() } else { column(&self.key) };
-        let [lowest, highest] = ["min", "max"].map(|it| call(it, [column(&self.column).cast(SqlType::Text)]));
-        let select = numbered(vec![key.clone(), lowest, highest], SqlTable::named(&self.table)).group_by([0]);
+        let [lowest, highest] = ["min", "max"].map(|it| call(it, [column(&self.column).cast(SqlCast::Text)]));
+        let select = numbered(vec![key.clone(), lowest, highest], SqlFrom::named(&self.table)).group_by([0]);
         (!values.is_empty()).then(|| select.filter([key.among(values)]))
     }
 }

@@ -12,13 +12,13 @@ const WINDOW: &str = "window";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OrderTerm {
-    pub key: OrderKey,
+    pub key: OrderedBy,
     pub descending: bool,
 }
 
 /// By their places in the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OrderKey {
+pub enum OrderedBy {
     Measure(usize),
     Column(usize),
     Window,
@@ -36,9 +36,9 @@ impl OrderNames<'_> {
     pub fn term(&self, written: &str) -> Result<OrderTerm, String> {
         let name = written.strip_prefix('-').unwrap_or(written);
         let place = |names: &[&str]| names.iter().position(|it| it.eq_ignore_ascii_case(name));
-        let window = (self.has_windows && name == WINDOW).then_some(OrderKey::Window);
+        let window = (self.has_windows && name == WINDOW).then_some(OrderedBy::Window);
         let key =
-            place(&self.measures).map(OrderKey::Measure).or(place(&self.columns).map(OrderKey::Column)).or(window);
+            place(&self.measures).map(OrderedBy::Measure).or(place(&self.columns).map(OrderedBy::Column)).or(window);
         key.map(|key| OrderTerm { key, descending: name != written }).ok_or_else(|| {
             let known = self.measures.iter().chain(&self.columns).copied().chain(self.has_windows.then_some(WINDOW));
             format!("`order` cannot name '{name}', which is not shown{}", advice(name, known))
@@ -57,17 +57,17 @@ fn nulls_last<T: Ord>(one: Option<&T>, other: Option<&T>, descending: bool) -> O
 /// Without terms: by window, and the largest of the first measure first.
 pub fn sort(rows: &mut [TableRow], terms: &[OrderTerm]) {
     let ascending = |key| OrderTerm { key, descending: false };
-    let usual = [ascending(OrderKey::Window), OrderTerm { key: OrderKey::Measure(0), descending: true }];
-    let columns = (0..rows.first().map_or(0, |row| row.key.groups.len())).map(OrderKey::Column);
-    let ties = [OrderKey::Window].into_iter().chain(columns).map(ascending);
+    let usual = [ascending(OrderedBy::Window), OrderTerm { key: OrderedBy::Measure(0), descending: true }];
+    let columns = (0..rows.first().map_or(0, |row| row.key.groups.len())).map(OrderedBy::Column);
+    let ties = [OrderedBy::Window].into_iter().chain(columns).map(ascending);
     let all: Vec<_> = (if terms.is_empty() { &usual } else { terms }).iter().copied().chain(ties).collect();
     rows.sort_by(|one, other| {
         let by = |&OrderTerm { key, descending }: &OrderTerm| match key {
-            OrderKey::Measure(at) => {
+            OrderedBy::Measure(at) => {
                 nulls_last(one.cells[at].value.as_ref(), other.cells[at].value.as_ref(), descending)
             }
-            OrderKey::Column(at) => nulls_last(one.key.groups[at].as_ref(), other.key.groups[at].as_ref(), descending),
-            OrderKey::Window => nulls_last(one.window.as_ref(), other.window.as_ref(), descending),
+            OrderedBy::Column(at) => nulls_last(one.key.groups[at].as_ref(), other.key.groups[at].as_ref(), descending),
+            OrderedBy::Window => nulls_last(one.window.as_ref(), other.window.as_ref(), descending),
         };
         let found = all.iter().map(by).find(|it| it.is_ne());
         found.unwrap_or_else(|| nulls_last(one.key.currency.as_ref(), other.key.currency.as_ref(), false))

@@ -12,7 +12,7 @@ use holdfast_model::zone::Tz;
 use crate::spans::{Comparison, MOST_DAYS, SpanRequest};
 use holdfast_query::measures::Measure;
 use holdfast_query::measures::branch::QueryTimes;
-use holdfast_query::measures::levels::Moment;
+use holdfast_query::measures::levels::LevelMoment;
 use holdfast_query::measures::select::MeasureSelect;
 use holdfast_query::sql::builder::{self, SqlExpr, number};
 use holdfast_query::text;
@@ -154,11 +154,11 @@ impl Period {
     }
 
     /// At which levels are taken for these times. `None`: they have not begun.
-    pub fn moment(&self, span: usize, times: Range<i64>) -> Option<Moment> {
+    pub fn moment(&self, span: usize, times: Range<i64>) -> Option<LevelMoment> {
         let end_us = times.end.min(self.calendar.day_start(self.today + 1));
         let last_day = self.calendar.day_of(times.start.max(end_us - 1));
         let is_now = times.contains(&self.now_us);
-        (times.start <= self.now_us).then_some(Moment { span, start_us: times.start, end_us, last_day, is_now })
+        (times.start <= self.now_us).then_some(LevelMoment { span, start_us: times.start, end_us, last_day, is_now })
     }
 
     /// Can the measure have a value for these times? No level has one in the future, and a current one has only the present's.

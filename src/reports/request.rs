@@ -7,7 +7,7 @@ use holdfast_query::measures::Measure;
 use holdfast_query::measures::conversion::ExchangeRates;
 use holdfast_query::sql::builder::SqlExpr;
 
-use crate::filter::RowFilter;
+use crate::filter::ColumnFilter;
 use crate::period::Period;
 
 const HOUR_US: i64 = DAY_US / 24;
@@ -19,7 +19,7 @@ const LOOKED_BACK_DAYS: i32 = 366;
 pub struct RequestScope {
     /// With the comparison, the grain and the zone.
     pub period: Period,
-    pub filters: Vec<RowFilter>,
+    pub filters: Vec<ColumnFilter>,
     /// What amounts are converted to, in place of `[money] currency`.
     pub currency: Option<String>,
 }
@@ -65,7 +65,7 @@ impl RequestScope {
     }
 
     pub fn conditions(&self) -> impl Iterator<Item = SqlExpr> {
-        self.filters.iter().map(RowFilter::condition)
+        self.filters.iter().map(ColumnFilter::condition)
     }
 
     /// The measure as this scope needs it. `None`: it lacks one of the groups, or a filter's column.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use crate::filter::{FilterTest, FilterValue, MOST_VALUES, RowFilter};
+use crate::filter::{ColumnFilter, FilterTest, FilterValue, MOST_VALUES};
 use crate::spans::SpanWords;
 
 const USUAL_LIMIT: u32 = 1_000;
@@ -149,7 +149,10 @@ pub fn places(offset: Option<u32>, limit: Option<u32>, most: usize) -> Result<Ra
     if (1..=most).contains(&limit) { Ok(offset..offset + limit) } else { Err(format!("`limit` is 1 to {most}")) }
 }
 
-pub fn filters(all: &[FilterBody], find: impl Fn(&str) -> Result<Dimension, String>) -> Result<Vec<RowFilter>, String> {
+pub fn filters(
+    all: &[FilterBody],
+    find: impl Fn(&str) -> Result<Dimension, String>,
+) -> Result<Vec<ColumnFilter>, String> {
     let values: usize = all.iter().flat_map(|it| it.among.iter().chain(&it.not_in)).map(Vec::len).sum();
     if all.len() > MOST_FILTERS || values > MOST_VALUES {
         return Err(format!("there can be {MOST_FILTERS} filters, with {MOST_VALUES} values in all"));
@@ -158,7 +161,7 @@ pub fn filters(all: &[FilterBody], find: impl Fn(&str) -> Result<Dimension, Stri
 }
 
 impl FilterBody {
-    fn filter(&self, column: Dimension) -> Result<RowFilter, String> {
+    fn filter(&self, column: Dimension) -> Result<ColumnFilter, String> {
         let value = |json: &RawValue| match json.get() {
             "null" => Ok(None),
             other if other.starts_with(['[', '{']) => {
@@ -178,6 +181,6 @@ impl FilterBody {
                 return Err(format!("the filter on '{}' needs one of `in`, `not_in`, and `from` or `to`", column.name));
             }
         };
-        Ok(RowFilter { column, test })
+        Ok(ColumnFilter { column, test })
     }
 }

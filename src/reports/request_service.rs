@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use holdfast_query::QueryError;
 use holdfast_query::engine::answer_bytes;
 use holdfast_query::measures::Measure;
-use holdfast_query::measures::counted_rows::CountedRows;
+use holdfast_query::measures::counted_rows::RowsBehind;
 
 use crate::document::{AnsweredMeasure, MeasureAnswer, MeasureDocument, PeriodDocument, RowsAnswer};
 use crate::figures::{Figures, MeasureRows};
@@ -118,7 +118,7 @@ impl ReportRun<'_> {
         let columns = list.shown_columns(&answer.rows, self.language);
         let mut rows = list.shown_rows(&answer.rows);
         self.name(rows::unnamed(&mut rows, &columns)).await.iter().for_each(|names| quality.merge(names));
-        let name = |it: &CountedRows| {
+        let name = |it: &RowsBehind| {
             let source = it.source();
             let name = if source.is_metric { &source.name } else { source.read_as() };
             if it.are_first() { format!("first {name}") } else { name.to_owned() }

@@ -10,16 +10,16 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::WINDOW_START;
 use holdfast_model::schema::is_hidden_field;
 use holdfast_query::measures::branch::QueryTimes;
-use holdfast_query::measures::counted_rows::CountedRows;
+use holdfast_query::measures::counted_rows::RowsBehind;
 use holdfast_query::measures::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use holdfast_query::quality::add_new;
-use holdfast_query::sql::builder::{self, SqlExpr, SqlOrder, SqlSelect, SqlTable, column};
+use holdfast_query::sql::builder::{self, SqlExpr, SqlFrom, SqlOrder, SqlSelect, column};
 use holdfast_query::text::rfc3339_ms;
 
 use crate::comparison::{column_name, numbered};
 use crate::document::{ShownColumn, ShownRow};
 use crate::names::{Unnamed, column_label};
-use crate::ordering::{OrderKey, OrderTerm};
+use crate::ordering::{OrderTerm, OrderedBy};
 use crate::period::AFTER;
 use crate::request::RequestScope;
 use crate::values::text_of;
@@ -53,7 +53,7 @@ impl RowList<'_> {
     pub fn of_span(&self, scope: &RequestScope, order: Option<OrderTerm>) -> SqlSelect {
         let selected = self.selected();
         let chosen = order.and_then(|OrderTerm { key, descending }| {
-            let OrderKey::Column(place) = key else { return None };
+            let OrderedBy::Column(place) = key else { return None };
             let own = selected[place].clone();
             Some(SqlOrder { nulls_first: Some(false), ..if descending { own.descending() } else { own.ascending() } })
         });
@@ -62,14 +62,14 @@ impl RowList<'_> {
             chosen.into_iter().chain(latest).chain(selected.iter().cloned().map(SqlExpr::ascending)).collect();
         let days = &scope.period.spans[AFTER];
         let within = scope.period.times_of(days.clone()).within(self.source, days.clone());
-        numbered(selected, SqlTable::named(self.source.read_as()))
+        numbered(selected, SqlFrom::named(self.source.read_as()))
             .filter(within.into_iter().chain(scope.conditions()))
             .order_by(order)
             .slice(self.offset, self.limit + 1)
     }
 
     /// Those that count for these times of the scope's span, the latest first.
-    pub fn counted(&self, counted: &CountedRows, scope: &RequestScope, times: Range<i64>) -> SqlSelect {
+    pub fn counted(&self, counted: &RowsBehind, scope: &RequestScope, times: Range<i64>) -> SqlSelect {
         let period = &scope.period;
         let moments = Some(Vec::from_iter(period.moment(AFTER, times.clone())));
         let query_times = QueryTimes { moments, ..period.times_of(period.spans[AFTER].clone()) };
@@ -84,7 +84,7 @@ impl RowList<'_> {
         let order: Vec<_> =
             [time().descending()].into_iter().chain(shown.iter().cloned().map(SqlExpr::ascending)).collect();
         numbered(shown, counted.table(named.into_iter().chain(filtered), &query_times))
-            .filter(within.into_iter().chain([CountedRows::condition()]).chain(scope.conditions()))
+            .filter(within.into_iter().chain([RowsBehind::condition()]).chain(scope.conditions()))
             .order_by(order)
             .slice(self.offset, self.limit + 1)
     }

@@ -9,7 +9,7 @@ use holdfast_query::measures::Measure;
 use holdfast_query::measures::conversion::ExchangeRates;
 use holdfast_query::measures::source::{Dimension, MeasureSource};
 
-use crate::filter::{RowFilter, are_alike};
+use crate::filter::{ColumnFilter, are_alike};
 use crate::ordering::{OrderNames, OrderTerm};
 use crate::request::RequestScope;
 
@@ -104,7 +104,7 @@ impl TileFitting<'_> {
         own.is_some_and(|own| are_alike(&own, column))
     }
 
-    fn applies(self, kind: &TileKind, filter: &RowFilter) -> bool {
+    fn applies(self, kind: &TileKind, filter: &ColumnFilter) -> bool {
         match kind {
             TileKind::Rows { source, .. } => {
                 source.column(&filter.column.name).is_some_and(|own| are_alike(&own, &filter.column))

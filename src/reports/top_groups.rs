@@ -9,7 +9,7 @@ use crate::period::{AFTER, BEFORE, Period, WHOLE};
 use crate::values::{amount, whole_number};
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
-use holdfast_query::sql::builder::{self, SqlOrder, SqlSelect, SqlType, boolean, call, count_rows, number};
+use holdfast_query::sql::builder::{self, SqlCast, SqlOrder, SqlSelect, boolean, call, count_rows, number};
 
 /// Behind those of the comparison: a rate is lacking in each of three spans, the number of groups, their sum, and the rank.
 const MORE_COLUMNS: usize = 6;
@@ -31,7 +31,7 @@ pub fn query(all: SqlSelect, measure: &Measure, limit: usize, period: &Period) -
     if measure.formula.is_linear() {
         is_listed = is_listed.and(value.clone().differs_from(number(0)).or_else(boolean(true)));
     }
-    let key = column(key_column(1, period)).cast(SqlType::Text).by_bytes();
+    let key = column(key_column(1, period)).cast(SqlCast::Text).by_bytes();
     let order = vec![
         is_listed.clone().descending(),
         SqlOrder { nulls_first: Some(false), ..value.clone().descending() },

@@ -26,7 +26,7 @@ use holdfast_query::measures::Measure;
 use holdfast_query::measures::formula::{Arithmetic, Formula};
 use holdfast_query::measures::part::{Part, PartFunction};
 use holdfast_query::quality::add_new;
-use holdfast_query::sql::builder::{SqlSelect, SqlType, column, count_rows, number};
+use holdfast_query::sql::builder::{SqlCast, SqlSelect, column, count_rows, number};
 
 pub const MOST_COLUMNS: usize = 6;
 /// For each span: numerator, denominator, rows, and amounts without a rate.
@@ -117,7 +117,7 @@ impl WhyQuery<'_> {
                 let value = select.argument(part);
                 let alike = [value.clone()].into_iter().chain(currency.map(column)).collect();
                 let rows = count_rows().filtered(Some(within.clone())).over(alike, Vec::new());
-                let own = number(1).cast(SqlType::Decimal { digits: 15, scale: 14 }).divided_by(rows);
+                let own = number(1).cast(SqlCast::Decimal { digits: 15, scale: 14 }).divided_by(rows);
                 add_new(&mut shares, [own.only_if(within.clone().and(value.present())).named(&share(part))]);
             }
         }

@@ -15,7 +15,7 @@ use crate::dashboards_http::SpanParameters;
 use crate::definition::Dashboard;
 use crate::definitions_service;
 use crate::document::ExplanationDocument;
-use crate::filter::{self, RowFilter};
+use crate::filter::{self, ColumnFilter};
 use crate::measures_http::OfferedMeasure;
 use crate::request::RequestScope;
 use crate::run_service::ReportRun;
@@ -77,7 +77,7 @@ pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Resu
 fn columns<'a>(
     parameters: &Parameters,
     offered: &OfferedMeasure<'a>,
-    filters: &[RowFilter],
+    filters: &[ColumnFilter],
     run: &ReportRun<'_>,
 ) -> Result<Vec<&'a str>, WhyError> {
     let measure: &Measure = offered.measure;

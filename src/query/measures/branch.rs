@@ -11,11 +11,11 @@ use holdfast_model::window::WindowKind;
 use holdfast_model::zone::Tz;
 
 use super::conversion::{has_merchants_days, join_own_rate, join_rate, view_name};
-use super::levels::{self, Level, Moment, UNTIL};
+use super::levels::{self, LevelMoment, MeasureLevel, UNTIL};
 use super::part::{Part, PartFunction, PartMoney};
 use super::source::{MeasureSource, SourceClocks};
 use crate::quality::add_new;
-use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, call, column, null, text};
+use crate::sql::builder::{SqlCast, SqlExpr, SqlFrom, SqlSelect, call, column, null, text};
 use crate::text::{day, rfc3339_ms};
 
 /// Which times a query is about.
@@ -26,7 +26,7 @@ pub struct QueryTimes {
     /// No others are asked for. A converted time would not tell the tables that. `Day::MIN`: from the first on.
     pub days: Option<Range<Day>>,
     /// For levels. `None`: the end of each window, as in SQL.
-    pub moments: Option<Vec<Moment>>,
+    pub moments: Option<Vec<LevelMoment>>,
 }
 
 #[derive(Debug)]
@@ -113,11 +113,11 @@ impl<'a> Branch<'a> {
     }
 
     /// With the exchange rates that its parts need.
-    pub fn table(&self, grain: WindowKind, times: &QueryTimes) -> SqlTable {
+    pub fn table(&self, grain: WindowKind, times: &QueryTimes) -> SqlFrom {
         let source = self.source();
         let name = &self.stored(grain).1;
         let reads_rates = self.parts.iter().any(|part| part.reads_rates());
-        let mut table = SqlTable::named(&if reads_rates { view_name(source, name) } else { name.clone() });
+        let mut table = SqlFrom::named(&if reads_rates { view_name(source, name) } else { name.clone() });
         let rates_day = || match source.time.as_deref() {
             Some(time) if has_merchants_days(source) => times.local(source, time).day(),
             time => time.map_or_else(|| call("now", []), column).day(),
@@ -140,7 +140,7 @@ impl<'a> Branch<'a> {
     pub fn conditions(&self, times: &QueryTimes) -> Vec<SqlExpr> {
         let (Part { first_by, level, .. }, source) = (&**self.parts[0], self.source());
         let days = match (level, &times.moments) {
-            (Some(Level::Current), _) | (Some(_), None) => None,
+            (Some(MeasureLevel::Current), _) | (Some(_), None) => None,
             (Some(level), Some(moments)) => {
                 let first = moments.iter().map(|it| level.first_day(it.last_day).unwrap_or(Day::MIN)).min();
                 first.zip(moments.iter().map(|it| it.last_day + 1).max()).map(|(first, end)| first..end)
@@ -157,14 +157,14 @@ impl<'a> Branch<'a> {
 
     fn timestamp(&self, time: &str, times: &QueryTimes) -> SqlExpr {
         let local = times.local(self.source(), time);
-        if self.source().is_date(time) { local.cast(SqlType::Timestamp) } else { local }
+        if self.source().is_date(time) { local.cast(SqlCast::Timestamp) } else { local }
     }
 
     /// Its rows, with these items.
     fn select(&self, items: Vec<sqlparser::ast::SelectItem>, shape: &BranchShape<'_>) -> SqlSelect {
         let source = self.source();
         let select = SqlSelect::new(items, self.table(shape.grain, shape.times)).filter(self.conditions(shape.times));
-        let time = source.time.as_deref().filter(|_| self.parts[0].level != Some(Level::Current));
+        let time = source.time.as_deref().filter(|_| self.parts[0].level != Some(MeasureLevel::Current));
         let Some(time) = time.map(column) else { return select };
         let is_first = self.parts[0].first_by.clone().map(|who| {
             let keys = source.owner.iter().map(|owner| column(owner)).chain([who.clone()]).collect();
@@ -201,11 +201,11 @@ impl<'a> Branch<'a> {
     fn first_time(&self, shape: &BranchShape<'_>) -> SqlExpr {
         let Some(time) = &self.source().time else { return null() };
         let first = call("min", [self.timestamp(time, shape.times)]).named("first time");
-        SqlSelect::new([first], SqlTable::named(&self.stored(shape.grain).1)).into_value()
+        SqlSelect::new([first], SqlFrom::named(&self.stored(shape.grain).1)).into_value()
     }
 
     /// As `rows`, but none is combined with another, and a level's are those of its one moment.
-    pub fn single_rows(&self, own: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlTable {
+    pub fn single_rows(&self, own: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlFrom {
         let Some(level) = &self.parts[0].level else {
             let names: Vec<_> = own.iter().map(|it| it.name.clone()).collect();
             return self.rows(&names, own, shape).into_table();
@@ -215,14 +215,14 @@ impl<'a> Branch<'a> {
         rows.join(moments, level.condition(&column(WINDOW_START)))
     }
 
-    fn selected(&self, columns: &[BranchColumn], shape: &BranchShape<'_>) -> SqlTable {
+    fn selected(&self, columns: &[BranchColumn], shape: &BranchShape<'_>) -> SqlFrom {
         self.select(columns.iter().map(|it| it.value.clone().named(&it.name)).collect(), shape).into_table()
     }
 
     /// Adds the time from which a row counts, and that until which it does.
     fn with_counting_times(
         &self,
-        level: &Level,
+        level: &MeasureLevel,
         mut columns: Vec<BranchColumn>,
         shape: &BranchShape<'_>,
     ) -> Vec<BranchColumn> {
@@ -232,12 +232,12 @@ impl<'a> Branch<'a> {
         let mut add = |name: &str, time: SqlExpr| {
             columns.push(BranchColumn { name: name.into(), value: time.truncated(unit), function: None });
         };
-        let time = source.time.as_deref().filter(|_| *level != Level::Current);
+        let time = source.time.as_deref().filter(|_| *level != MeasureLevel::Current);
         let time = time.map_or_else(|| call("now", []), |time| self.timestamp(time, shape.times));
         add(WINDOW_START, time.clone());
         match level {
-            Level::Open(until) => add(UNTIL, self.timestamp(until, shape.times)),
-            Level::Latest => {
+            MeasureLevel::Open(until) => add(UNTIL, self.timestamp(until, shape.times)),
+            MeasureLevel::Latest => {
                 let owner = source.owner.iter().map(|owner| column(owner)).collect();
                 add(UNTIL, call("min", [time.clone()]).over_next_peers(owner, time.day().ascending()));
             }
@@ -247,7 +247,7 @@ impl<'a> Branch<'a> {
     }
 
     /// Rows that count at the same times become one, where their aggregates allow that.
-    fn combined_rows(&self, level: &Level, columns: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlTable {
+    fn combined_rows(&self, level: &MeasureLevel, columns: Vec<BranchColumn>, shape: &BranchShape<'_>) -> SqlFrom {
         let columns = self.with_counting_times(level, columns, shape);
         let rows = self.selected(&columns, shape);
         if columns.iter().any(|it| matches!(it.function, Some(PartFunction::Percentile { .. }))) {

@@ -10,7 +10,7 @@ use holdfast_model::view::View;
 use super::Measures;
 use super::source::{MeasureSource, SourceClocks};
 use crate::relational::view_schema;
-use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, boolean, column, text};
+use crate::sql::builder::{SqlCast, SqlExpr, SqlFrom, SqlSelect, boolean, column, text};
 
 /// The column that a converting view adds.
 pub const RATE: &str = "exchange rate";
@@ -107,14 +107,14 @@ pub fn own_rate(source: &MeasureSource) -> SqlExpr {
 }
 
 /// Completes `own_rate` for a source that `has_merchants_days`. `day`: the rows' day, if rates are by day.
-pub fn join_own_rate(rows: SqlTable, currency: &str, day: Option<SqlExpr>) -> SqlTable {
+pub fn join_own_rate(rows: SqlFrom, currency: &str, day: Option<SqlExpr>) -> SqlFrom {
     const CODE: &str = "currency of rate";
     const DAY: &str = "day of rate";
     let items = [column("rate").named(RATE), column("currency").named(CODE)];
     let items = items.into_iter().chain(day.as_ref().map(|_| column("rate_day").named(DAY)));
     let is_its_day = day.map(|day| column(DAY).equals(day));
     let is_it = is_its_day.into_iter().fold(column(CODE).equals(column(currency)), SqlExpr::and);
-    rows.left_join(SqlSelect::new(items, SqlTable::named(RATES_VIEW)), is_it)
+    rows.left_join(SqlSelect::new(items, SqlFrom::named(RATES_VIEW)), is_it)
 }
 
 /// That which `join_rate` adds.
@@ -123,14 +123,14 @@ pub fn rate_column(code: &str) -> String {
 }
 
 /// Gives each row the rate of one currency. `rows_day`: if rates are by day.
-pub fn join_rate(rows: SqlTable, code: &str, rows_day: Option<SqlExpr>) -> SqlTable {
+pub fn join_rate(rows: SqlFrom, code: &str, rows_day: Option<SqlExpr>) -> SqlFrom {
     let day = format!("day of {code}");
     let items = [column("rate").named(&rate_column(code))]
         .into_iter()
         .chain(rows_day.as_ref().map(|_| column("rate_day").named(&day)));
-    let is_it = column("currency").cast(SqlType::Text).equals(text(code));
+    let is_it = column("currency").cast(SqlCast::Text).equals(text(code));
     let is_its_day = rows_day.map(|own| column(&day).equals(own));
-    let rates = SqlSelect::new(items, SqlTable::named(RATES_VIEW)).filter([is_it]);
+    let rates = SqlSelect::new(items, SqlFrom::named(RATES_VIEW)).filter([is_it]);
     rows.left_join(rates, is_its_day.unwrap_or_else(|| boolean(true)))
 }
 

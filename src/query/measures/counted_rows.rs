@@ -8,30 +8,30 @@ use super::Measure;
 use super::branch::{Branch, BranchColumn, BranchShape, QueryTimes};
 use super::part::Part;
 use super::source::MeasureSource;
-use crate::sql::builder::{SqlExpr, SqlTable, column};
+use crate::sql::builder::{SqlExpr, SqlFrom, column};
 
 const COUNTS: &str = "row counts";
 
 /// Those of one source that count at the same times.
 #[derive(Debug, Clone)]
-pub struct CountedRows {
+pub struct RowsBehind {
     parts: Vec<Arc<Part>>,
 }
 
 impl Measure {
     /// Behind a metric are the rows of its table.
-    pub fn counted_rows(&self) -> Vec<CountedRows> {
+    pub fn counted_rows(&self) -> Vec<RowsBehind> {
         let unconverted = |part: &Arc<Part>| {
             let part = part.over_rows.as_ref().unwrap_or(part);
             Arc::new(Part { money: None, exchange: None, ..Part::clone(part) })
         };
         let parts: Vec<_> = self.formula.parts().into_iter().map(unconverted).collect();
         let branches = Branch::all_of(&parts.iter().collect::<Vec<_>>());
-        branches.into_iter().map(|it| CountedRows { parts: it.parts.into_iter().cloned().collect() }).collect()
+        branches.into_iter().map(|it| RowsBehind { parts: it.parts.into_iter().cloned().collect() }).collect()
     }
 }
 
-impl CountedRows {
+impl RowsBehind {
     pub fn source(&self) -> &MeasureSource {
         &self.parts[0].source
     }
@@ -47,7 +47,7 @@ impl CountedRows {
     }
 
     /// It has these columns, and `window_start` by the query's clocks. The query must add `condition`.
-    pub fn table(&self, columns: impl IntoIterator<Item = (String, SqlExpr)>, times: &QueryTimes) -> SqlTable {
+    pub fn table(&self, columns: impl IntoIterator<Item = (String, SqlExpr)>, times: &QueryTimes) -> SqlFrom {
         let counts = self.parts.iter().map(|part| part.argument.clone().present()).reduce(SqlExpr::or);
         let all = columns.into_iter().chain(counts.map(|counts| (COUNTS.to_owned(), counts)));
         let own = all.map(|(name, value)| BranchColumn { name, value, function: None }).collect();

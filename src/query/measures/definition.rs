@@ -21,12 +21,12 @@ use super::aggregate::MeasureAggregate;
 use super::ambiguity::Ambiguity;
 use super::conversion::ExchangeRates;
 use super::formula::{Arithmetic, Formula};
-use super::levels::Level;
+use super::levels::MeasureLevel;
 use super::part::{Part, PartFunction, PartMoney};
 use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use super::timings::{self, Timing};
 use super::{DefinitionMistake, Measure, MeasureCurrency, Measures, amounts};
-use crate::sql::builder::{SqlExpr, SqlType, call, column, number};
+use crate::sql::builder::{SqlCast, SqlExpr, call, column, number};
 
 /// Each is planned whenever definitions change.
 const MOST_MEASURES: usize = 1_000;
@@ -237,7 +237,7 @@ impl<'a> Definer<'a> {
 
     fn call(&self, call: &ast::Function, scope: Scope<'_>) -> Result<Formula, String> {
         if let Some((timing, measure)) = Timing::recognise(&function_name(call).unwrap_or_default(), call)? {
-            let is_current = matches!(timing, Timing::Level(Level::Current));
+            let is_current = matches!(timing, Timing::Level(MeasureLevel::Current));
             return timing.apply(&self.formula(measure, Scope { is_current, ..scope })?);
         }
         match MeasureAggregate::recognise(call, &scope.config.value)? {
@@ -283,7 +283,7 @@ impl<'a> Definer<'a> {
                         "the view '{name}' has no column with a time; select one, or write current(…)"
                     ));
                 }
-                formula.with_parts(&|part| timings::at_level(part, &Level::Current).map(Arc::new))
+                formula.with_parts(&|part| timings::at_level(part, &MeasureLevel::Current).map(Arc::new))
             }
             (found, _) => found,
         }
@@ -320,7 +320,7 @@ impl<'a> Definer<'a> {
         }
         let picks_a_value = call.is_percentile() || matches!(call.like(), Function::Min | Function::Max);
         if output == DataType::Float64 && picks_a_value {
-            value = value.cast(SqlType::Decimal { digits: 28, scale: 6 });
+            value = value.cast(SqlCast::Decimal { digits: 28, scale: 6 });
         }
         if let Some(filter) = &call.filter {
             value = value.only_if(filter.clone().into());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::BinaryOperator;
 
-use super::levels::Level;
+use super::levels::MeasureLevel;
 use super::part::{Part, PartFunction};
 use crate::sql::builder::{SqlExpr, number};
 
@@ -108,7 +108,7 @@ impl Formula {
 
     /// Is it known only for the present?
     pub fn is_current(&self) -> bool {
-        self.parts().iter().any(|part| part.level == Some(Level::Current))
+        self.parts().iter().any(|part| part.level == Some(MeasureLevel::Current))
     }
 
     /// Also over windows?

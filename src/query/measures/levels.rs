@@ -7,7 +7,7 @@
 use holdfast_model::block::Day;
 use holdfast_model::window::WindowKind;
 
-use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, boolean, call, column, interval, number, text};
+use crate::sql::builder::{SqlCast, SqlExpr, SqlFrom, SqlSelect, boolean, call, column, interval, number, text};
 use crate::text::{civil, day, rfc3339_ms};
 
 /// In a request's rows: the number of the span that a level's row is for. It is null in other rows.
@@ -20,7 +20,7 @@ const LAST_DAY: &str = "level day";
 
 /// How long a row counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Level {
+pub enum MeasureLevel {
     /// For ever.
     Balance,
     /// For so many days, its own included.
@@ -44,7 +44,7 @@ pub enum RunningUnit {
 
 /// The end of a span, or of a chart's window, or of today if that is earlier.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment {
+pub struct LevelMoment {
     pub span: usize,
     /// The start of that span or window.
     pub start_us: i64,
@@ -75,7 +75,7 @@ impl RunningUnit {
     }
 }
 
-impl Level {
+impl MeasureLevel {
     /// Of the rows that count on this day. `None`: any earlier one.
     pub fn first_day(&self, last_day: Day) -> Option<Day> {
         match self {
@@ -92,8 +92,8 @@ impl Level {
         match self {
             Self::Current => boolean(true),
             Self::Balance => has_begun,
-            Self::Rolling(days) => since(column(LAST_DAY).minus(number(days - 1)).cast(SqlType::Timestamp)),
-            Self::Running(unit) => since(column(LAST_DAY).cast(SqlType::Timestamp).truncated(unit.as_str())),
+            Self::Rolling(days) => since(column(LAST_DAY).minus(number(days - 1)).cast(SqlCast::Timestamp)),
+            Self::Running(unit) => since(column(LAST_DAY).cast(SqlCast::Timestamp).truncated(unit.as_str())),
             Self::Open(_) | Self::Latest => {
                 has_begun.and(column(UNTIL).missing().or(column(UNTIL).at_least(column(END))))
             }
@@ -101,21 +101,21 @@ impl Level {
     }
 
     /// The moments of a request at which it is known.
-    pub fn listed_moments(&self, moments: &[Moment]) -> SqlSelect {
+    pub fn listed_moments(&self, moments: &[LevelMoment]) -> SqlSelect {
         let instant = |at_us: i64| text(&rfc3339_ms(at_us / 1_000));
         let row =
-            |it: &Moment| vec![number(it.span), instant(it.start_us), instant(it.end_us), text(&day(it.last_day))];
+            |it: &LevelMoment| vec![number(it.span), instant(it.start_us), instant(it.end_us), text(&day(it.last_day))];
         let known: Vec<_> = moments.iter().filter(|it| it.is_now || *self != Self::Current).map(row).collect();
         let has_any = !known.is_empty();
         // A list cannot be empty.
         let rows = if has_any { known } else { vec![vec![number(0), instant(0), instant(0), text(&day(0))]] };
         let items = [
             column(SPAN).named(SPAN),
-            column(WINDOW).cast(SqlType::Timestamp).named(WINDOW),
-            column(END).cast(SqlType::Timestamp).named(END),
-            column(LAST_DAY).cast(SqlType::Date).named(LAST_DAY),
+            column(WINDOW).cast(SqlCast::Timestamp).named(WINDOW),
+            column(END).cast(SqlCast::Timestamp).named(END),
+            column(LAST_DAY).cast(SqlCast::Date).named(LAST_DAY),
         ];
-        SqlSelect::new(items, SqlTable::values(rows, &[SPAN, WINDOW, END, LAST_DAY]))
+        SqlSelect::new(items, SqlFrom::values(rows, &[SPAN, WINDOW, END, LAST_DAY]))
             .filter((!has_any).then(|| boolean(false)))
     }
 
@@ -124,8 +124,8 @@ impl Level {
         let unit = grain.as_str();
         let now = || call("now", []);
         let first = if *self == Self::Current { now() } else { first_time };
-        let windows = SqlTable::series(first.truncated(unit), now(), interval(unit), WINDOW);
-        let tomorrow = now().day().plus(number(1)).cast(SqlType::Timestamp);
+        let windows = SqlFrom::series(first.truncated(unit), now(), interval(unit), WINDOW);
+        let tomorrow = now().day().plus(number(1)).cast(SqlCast::Timestamp);
         let end = call("least", [column(WINDOW).plus(interval(unit)), tomorrow]);
         let last_day =
             if grain <= WindowKind::Hour { column(WINDOW).day() } else { end.clone().day().minus(number(1)) };
@@ -147,12 +147,12 @@ mod tests {
     fn a_level_needs_only_the_days_whose_rows_still_count() {
         use RunningUnit::{Month, Quarter, Year};
         let leap_day = 21_243;
-        let first = |level: Level| level.first_day(leap_day).map(day);
+        let first = |level: MeasureLevel| level.first_day(leap_day).map(day);
         assert_eq!(day(leap_day), "2028-02-29");
-        assert_eq!(first(Level::Rolling(30)).as_deref(), Some("2028-01-31"));
-        assert_eq!(first(Level::Running(Month)).as_deref(), Some("2028-02-01"));
-        assert_eq!(Level::Running(Quarter).first_day(leap_day + 100).map(day).as_deref(), Some("2028-04-01"));
-        assert_eq!(Level::Running(Year).first_day(leap_day + 100).map(day).as_deref(), Some("2028-01-01"));
-        assert_eq!(first(Level::Balance), None);
+        assert_eq!(first(MeasureLevel::Rolling(30)).as_deref(), Some("2028-01-31"));
+        assert_eq!(first(MeasureLevel::Running(Month)).as_deref(), Some("2028-02-01"));
+        assert_eq!(MeasureLevel::Running(Quarter).first_day(leap_day + 100).map(day).as_deref(), Some("2028-04-01"));
+        assert_eq!(MeasureLevel::Running(Year).first_day(leap_day + 100).map(day).as_deref(), Some("2028-01-01"));
+        assert_eq!(first(MeasureLevel::Balance), None);
     }
 }

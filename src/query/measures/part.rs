@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::ambiguity::Ambiguity;
 use super::conversion::{own_rate, rate_column};
-use super::levels::Level;
+use super::levels::MeasureLevel;
 use super::source::MeasureSource;
-use crate::sql::builder::{SqlExpr, SqlType, call, column, number, text};
+use crate::sql::builder::{SqlCast, SqlExpr, call, column, number, text};
 
 /// An average is two of them.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,7 +25,7 @@ pub struct Part {
     /// Of a merchant's rows with one value of this, only the earliest count.
     pub first_by: Option<SqlExpr>,
     /// `None`: a row counts at its own time.
-    pub level: Option<Level>,
+    pub level: Option<MeasureLevel>,
     /// To the currency that a request asks for.
     pub exchange: Option<Exchange>,
     /// For a part of a metric: the same over the rows that it counts, which have more columns and exact times.
@@ -137,7 +137,7 @@ impl Part {
         let Some(to) = to else { return value };
         value = value.divided_by(column(&rate_column(to)));
         match self.source.currency_column().filter(|_| self.reads_rates()) {
-            Some(currency) => own.if_else(column(currency).cast(SqlType::Text).equals(text(to)), value),
+            Some(currency) => own.if_else(column(currency).cast(SqlCast::Text).equals(text(to)), value),
             None => value,
         }
     }

@@ -16,7 +16,7 @@ use super::levels;
 use super::part::{Part, PartFunction, PartMoney};
 use super::source::{Dimension, MeasureSource, shared_dimensions};
 use crate::quality::add_new;
-use crate::sql::builder::{SqlExpr, SqlTable, SqlType, all_of, boolean, call, column, count_rows, null, number, text};
+use crate::sql::builder::{SqlCast, SqlExpr, SqlFrom, all_of, boolean, call, column, count_rows, null, number, text};
 use crate::sql::tree_edits::doubt_unless;
 
 /// Has the exchange rate of a row's own amounts been missing?
@@ -85,7 +85,7 @@ impl<'a> MeasureSelect<'a> {
     }
 
     /// For `from`. It has at least these columns of the sources.
-    pub fn relation(&self, shared: &[&str]) -> SqlTable {
+    pub fn relation(&self, shared: &[&str]) -> SqlFrom {
         if self.is_direct {
             return self.branches[0].table(self.grain, &self.times);
         }
@@ -96,7 +96,7 @@ impl<'a> MeasureSelect<'a> {
         add_new(&mut names, columns.iter().flatten().map(|it| it.name.clone()));
         names.extend(self.has_level_spans().then(|| levels::SPAN.to_owned()));
         let shape = BranchShape { grain: self.grain, truncates: self.truncates, times: &self.times };
-        SqlTable::union_all(self.branches.iter().zip(columns).map(|(branch, own)| branch.rows(&names, own, &shape)))
+        SqlFrom::union_all(self.branches.iter().zip(columns).map(|(branch, own)| branch.rows(&names, own, &shape)))
     }
 
     /// Of the branch in this place.
@@ -113,7 +113,7 @@ impl<'a> MeasureSelect<'a> {
             }
         }
         if let Some(own) = branch.source().currency_column().filter(|_| self.has_currencies_apart()) {
-            columns.push(key(currency_column(place), column(own).cast(SqlType::Text).or_else(text(""))));
+            columns.push(key(currency_column(place), column(own).cast(SqlCast::Text).or_else(text(""))));
         }
         columns
     }
@@ -155,7 +155,7 @@ impl<'a> MeasureSelect<'a> {
 
     pub fn part_value(&self, part: &Arc<Part>, condition: Option<&SqlExpr>) -> SqlExpr {
         let value = part.function.over(self.argument(part), condition.cloned());
-        if part.sums_doubles { value.cast(SqlType::Decimal { digits: 38, scale: 6 }) } else { value }
+        if part.sums_doubles { value.cast(SqlCast::Decimal { digits: 38, scale: 6 }) } else { value }
     }
 
     /// More than zero if amounts have no exchange rate. `None`: none is converted.
@@ -193,7 +193,7 @@ impl<'a> MeasureSelect<'a> {
             Some(name) => column(name),
             None => return measure.sole_currency().map(|code| text(&code)),
         };
-        Some(call("min", [of_row]).cast(SqlType::Text))
+        Some(call("min", [of_row]).cast(SqlCast::Text))
     }
 
     fn currency_of_branches(&self, measure: &Measure) -> SqlExpr {

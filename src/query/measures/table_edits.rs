@@ -23,7 +23,7 @@ use crate::note::{AnswerNote, NoteKind};
 use crate::quality::add_new;
 use crate::relational::budget::allow;
 use crate::relational::trees::has_part;
-use crate::sql::builder::{SqlExpr, SqlSelect, SqlTable, SqlType, call, column, null, number};
+use crate::sql::builder::{SqlCast, SqlExpr, SqlFrom, SqlSelect, call, column, null, number};
 use crate::sql::money_marks::marked;
 use crate::sql::query_parts::subquery;
 use crate::sql::rewrite::children;
@@ -208,7 +208,7 @@ impl<'a> TableEditor<'a> {
     }
 
     /// For a `select` that has `measure(x)`.
-    fn rows_behind(&mut self, table: &TableUse) -> Result<SqlTable, SqlError> {
+    fn rows_behind(&mut self, table: &TableUse) -> Result<SqlFrom, SqlError> {
         let measures: Vec<_> = table.calls.iter().map(|call| self.measure_of(call)).collect();
         self.refuse_bare_measures(table, &measures)?;
         if let Some(call) = table.calls.iter().find(|it| self.measure_of(it).formula.has_level() && !table.is_by_window)
@@ -274,7 +274,7 @@ impl<'a> TableEditor<'a> {
         let mut value = self.value(select, measure);
         // Around a subquery it keeps the type of a plain sum.
         if columns == ColumnNaming::Prefixed(PASSED) && measure.formula.is_whole_number() {
-            value = value.cast(SqlType::Decimal { digits: 38, scale: 0 });
+            value = value.cast(SqlCast::Decimal { digits: 38, scale: 0 });
         }
         self.add(call.place, TreeEdit::Value { value: Box::new(value), columns })
     }
@@ -288,7 +288,7 @@ impl<'a> TableEditor<'a> {
     }
 
     /// For a subquery whose measures are only summed, as BI tools write it. Those sums mean `measure(x)`, too.
-    fn rows_passed_on(&mut self, table: &TableUse, projection: &Projection) -> Result<SqlTable, SqlError> {
+    fn rows_passed_on(&mut self, table: &TableUse, projection: &Projection) -> Result<SqlFrom, SqlError> {
         let measures = self.selected_measures(table);
         let select = self.select(table, &measures)?.into_subquery();
         for Mention { name, .. } in self.bare_measures(table) {
@@ -336,7 +336,7 @@ impl<'a> TableEditor<'a> {
         if fitting.is_empty() { listed } else { fitting }
     }
 
-    fn one_row_each(&mut self, table: &TableUse) -> Result<SqlTable, SqlError> {
+    fn one_row_each(&mut self, table: &TableUse) -> Result<SqlFrom, SqlError> {
         let grain = table.grain;
         let mut measures = self.selected_measures(table);
         self.result.is_ambiguous |= measures.iter().any(|measure| measure.is_ambiguous());

@@ -9,7 +9,7 @@ use holdfast_model::suggestions::advice;
 use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Value};
 
 use super::formula::{Arithmetic, Formula};
-use super::levels::{Level, RunningUnit};
+use super::levels::{MeasureLevel, RunningUnit};
 use super::null_visibility;
 use super::part::{Part, PartFunction};
 use super::source::{MeasureSource, place_of};
@@ -19,7 +19,7 @@ const MOST_ROLLING_DAYS: usize = 366;
 
 #[derive(Debug, Clone)]
 pub enum Timing {
-    Level(Level),
+    Level(MeasureLevel),
     /// By this column, or else by what is counted distinctly.
     New(Option<String>),
     Returning(Option<String>),
@@ -58,22 +58,22 @@ impl Timing {
             [Expr::Identifier(name)] => Some(name.value.clone()),
             [days] if name == "rolling" => {
                 let days = null_visibility::number(days).filter(|days| (1..=MOST_ROLLING_DAYS).contains(days))?;
-                return Some(Self::Level(Level::Rolling(days as u16)));
+                return Some(Self::Level(MeasureLevel::Rolling(days as u16)));
             }
             [Expr::Value(ast::ValueWithSpan { value: Value::SingleQuotedString(unit), .. })] if name == "running" => {
                 return RunningUnit::ALL
                     .into_iter()
                     .find(|it| it.as_str() == unit)
-                    .map(Level::Running)
+                    .map(MeasureLevel::Running)
                     .map(Self::Level);
             }
             _ => return None,
         };
         match (name, named) {
-            ("balance", None) => Some(Self::Level(Level::Balance)),
-            ("latest", None) => Some(Self::Level(Level::Latest)),
-            ("current", None) => Some(Self::Level(Level::Current)),
-            ("open", Some(until)) => Some(Self::Level(Level::Open(until))),
+            ("balance", None) => Some(Self::Level(MeasureLevel::Balance)),
+            ("latest", None) => Some(Self::Level(MeasureLevel::Latest)),
+            ("current", None) => Some(Self::Level(MeasureLevel::Current)),
+            ("open", Some(until)) => Some(Self::Level(MeasureLevel::Open(until))),
             ("new", who) => Some(Self::New(who)),
             ("returning", who) => Some(Self::Returning(who)),
             _ => None,
@@ -113,19 +113,19 @@ fn column_of(source: &MeasureSource, name: &str) -> Result<(String, DataType), S
     Ok((field.name().clone(), field.data_type().clone()))
 }
 
-pub fn at_level(part: &Part, level: &Level) -> Result<Part, String> {
+pub fn at_level(part: &Part, level: &MeasureLevel) -> Result<Part, String> {
     let (part, level) = match (level, &part.level) {
-        (Level::Current, Some(Level::Current)) => return Ok(part.clone()),
+        (MeasureLevel::Current, Some(MeasureLevel::Current)) => return Ok(part.clone()),
         (_, Some(_)) if part.source.time.is_some() => return Err("a level cannot be made of another level".into()),
-        (Level::Current, _) if part.first_by.is_some() => {
+        (MeasureLevel::Current, _) if part.first_by.is_some() => {
             return Err("new(…) is about times, which current(…) ignores".into());
         }
-        (Level::Current, _) => (part, Level::Current),
+        (MeasureLevel::Current, _) => (part, MeasureLevel::Current),
         _ if part.source.time.is_none() => {
             return Err(format!("'{}' has no time, so only its current value is known", part.source.name));
         }
-        (Level::Open(until), _) => match column_of(&of_rows(part)?.source, until)? {
-            (until, DataType::Timestamp(..) | DataType::Date32) => (of_rows(part)?, Level::Open(until)),
+        (MeasureLevel::Open(until), _) => match column_of(&of_rows(part)?.source, until)? {
+            (until, DataType::Timestamp(..) | DataType::Date32) => (of_rows(part)?, MeasureLevel::Open(until)),
             (until, _) => return Err(format!("'{until}' must be the time at which a row is closed")),
         },
         (level, _) if part.source.table_for(holdfast_model::window::WindowKind::Day, true).is_none() => {

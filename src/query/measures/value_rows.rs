@@ -16,17 +16,17 @@ const MOST_TERMS: usize = 32;
 
 /// What tells rows apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RowMark {
+pub enum ValueMark {
     Column(ColumnNumber),
     /// Which row it is, of the table, grouping or union with this number.
     Row(usize),
 }
 
-pub type RowMarks = BTreeSet<RowMark>;
+pub type RowMarks = BTreeSet<ValueMark>;
 
 /// Outside of a view's plan: a source's own row, and one that several of those share.
-const OWN: RowMark = RowMark::Row(0);
-const SHARED: RowMark = RowMark::Row(1);
+const OWN: ValueMark = ValueMark::Row(0);
+const SHARED: ValueMark = ValueMark::Row(1);
 
 #[derive(Debug, Clone, Default)]
 pub struct ValueRows {

@@ -11,7 +11,7 @@ use holdfast_model::expr::written_name;
 use sqlparser::ast::Expr;
 
 use super::column_kinds::kind_in;
-use super::value_rows::RowMark;
+use super::value_rows::ValueMark;
 use super::view_rows::{ViewRows, columns_of, marks};
 use crate::relational::RelationalPlan;
 use crate::relational::columns::{ColumnNumber, ColumnSet};
@@ -78,7 +78,7 @@ impl<'a> ViewCurrencies<'a> {
         }
         for term in self.rows.value(amount).terms.into_iter().filter(|_| own.is_empty()) {
             let known = self.rows.beside(term);
-            found.retain(|it| known.contains(&RowMark::Column(*it)) && !self.picked.contains(it));
+            found.retain(|it| known.contains(&ValueMark::Column(*it)) && !self.picked.contains(it));
         }
         found
     }
@@ -256,7 +256,7 @@ impl<'a> ViewCurrencies<'a> {
         for call in &group.calls {
             self.aggregate(call.output, call);
             match sole_column(call) {
-                Some(column) if is_checked || known.contains(&RowMark::Column(column)) => {
+                Some(column) if is_checked || known.contains(&ValueMark::Column(column)) => {
                     self.pass_on(column, call.output);
                 }
                 Some(_) => self.picked.extend([call.output]),
@@ -289,13 +289,13 @@ impl<'a> ViewCurrencies<'a> {
                 }
                 _ => continue,
             };
-            match value.filter(|value| known.contains(&RowMark::Column(*value))) {
+            match value.filter(|value| known.contains(&ValueMark::Column(*value))) {
                 Some(value) => self.pass_on(value, call.output),
                 None => self.picked.extend([call.output]),
             }
             let own = self.own(call.output);
             let is_shared = |currency: &ColumnNumber| {
-                self.equal_to(*currency).into_iter().any(|it| known.contains(&RowMark::Column(it)))
+                self.equal_to(*currency).into_iter().any(|it| known.contains(&ValueMark::Column(it)))
             };
             if !is_checked && !own.columns.iter().all(is_shared) {
                 self.own.insert(call.output, OwnCurrencies { columns: [call.output].into(), ..own });

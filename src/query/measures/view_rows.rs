@@ -11,7 +11,7 @@ use holdfast_model::window::WindowKind;
 use sqlparser::ast::{BinaryOperator, Expr};
 
 use super::column_kinds::repeats_in;
-use super::value_rows::{RowMark, RowMarks, ValueRole, ValueRows};
+use super::value_rows::{RowMarks, ValueMark, ValueRole, ValueRows};
 use crate::relational::RelationalPlan;
 use crate::relational::columns::ColumnNumber;
 use crate::relational::plan::{
@@ -49,7 +49,7 @@ struct UnitedRows<'a> {
 }
 
 pub fn marks<'a>(columns: impl IntoIterator<Item = &'a ColumnNumber>) -> RowMarks {
-    columns.into_iter().copied().map(RowMark::Column).collect()
+    columns.into_iter().copied().map(ValueMark::Column).collect()
 }
 
 impl<'a> ViewRows<'a> {
@@ -68,7 +68,7 @@ impl<'a> ViewRows<'a> {
             let row = rows.follow(&relation.plan);
             rows.roots.push(row);
         }
-        rows.reaches = (1..=rows.numbered_rows).map(|row| rows.determined_by([RowMark::Row(row)].into())).collect();
+        rows.reaches = (1..=rows.numbered_rows).map(|row| rows.determined_by([ValueMark::Row(row)].into())).collect();
         rows
     }
 
@@ -114,7 +114,7 @@ impl<'a> ViewRows<'a> {
     /// A new kind of row, whose own values these are.
     fn row_of(&mut self, columns: &[ColumnNumber]) -> RowMarks {
         self.numbered_rows += 1;
-        let row = RowMarks::from([RowMark::Row(self.numbered_rows)]);
+        let row = RowMarks::from([ValueMark::Row(self.numbered_rows)]);
         self.depend(row.clone(), marks(columns));
         self.values.extend(columns.iter().map(|column| (*column, ValueRows::of(row.clone()))));
         row

@@ -18,7 +18,7 @@ pub struct SqlExpr(Expr);
 
 /// What `from` reads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SqlTable(Box<ast::TableWithJoins>);
+pub struct SqlFrom(Box<ast::TableWithJoins>);
 
 #[derive(Debug, Clone)]
 pub struct SqlSelect {
@@ -28,7 +28,7 @@ pub struct SqlSelect {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub enum SqlType {
+pub enum SqlCast {
     Text,
     Timestamp,
     Date,
@@ -247,12 +247,12 @@ impl SqlExpr {
         call("coalesce", [self, otherwise])
     }
 
-    pub fn cast(self, to: SqlType) -> Self {
+    pub fn cast(self, to: SqlCast) -> Self {
         let data_type = match to {
-            SqlType::Text => ast::DataType::Text,
-            SqlType::Timestamp => ast::DataType::Timestamp(None, ast::TimezoneInfo::None),
-            SqlType::Date => ast::DataType::Date,
-            SqlType::Decimal { digits, scale } => {
+            SqlCast::Text => ast::DataType::Text,
+            SqlCast::Timestamp => ast::DataType::Timestamp(None, ast::TimezoneInfo::None),
+            SqlCast::Date => ast::DataType::Date,
+            SqlCast::Decimal { digits, scale } => {
                 ast::DataType::Decimal(ast::ExactNumberInfo::PrecisionAndScale(digits, scale))
             }
         };
@@ -357,13 +357,13 @@ fn query_of(body: SetExpr) -> ast::Query {
     }
 }
 
-impl Display for SqlTable {
+impl Display for SqlFrom {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(out)
     }
 }
 
-impl SqlTable {
+impl SqlFrom {
     fn of(relation: TableFactor) -> Self {
         Self(Box::new(ast::TableWithJoins { relation, joins: Vec::new() }))
     }
@@ -449,7 +449,7 @@ impl SqlTable {
 }
 
 impl SqlSelect {
-    pub fn new(items: impl IntoIterator<Item = SelectItem>, from: SqlTable) -> Self {
+    pub fn new(items: impl IntoIterator<Item = SelectItem>, from: SqlFrom) -> Self {
         let select = ast::Select {
             select_token: AttachedToken::empty(),
             optimizer_hints: Vec::new(),
@@ -480,7 +480,7 @@ impl SqlSelect {
     }
 
     /// `select *`, and these items.
-    pub fn all_and(items: impl IntoIterator<Item = SelectItem>, from: SqlTable) -> Self {
+    pub fn all_and(items: impl IntoIterator<Item = SelectItem>, from: SqlFrom) -> Self {
         Self::new([SelectItem::Wildcard(ast::WildcardAdditionalOptions::default())].into_iter().chain(items), from)
     }
 
@@ -524,8 +524,8 @@ impl SqlSelect {
         ast::Query { order_by, limit_clause: self.slice, ..query_of(SetExpr::Select(self.select)) }
     }
 
-    pub fn into_table(self) -> SqlTable {
-        SqlTable::derived(self.into_query())
+    pub fn into_table(self) -> SqlFrom {
+        SqlFrom::derived(self.into_query())
     }
 
     /// Of its only row.

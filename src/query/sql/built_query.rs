@@ -50,12 +50,12 @@ impl Hasher for TreeHasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::builder::{SqlTable, column, text};
+    use crate::sql::builder::{SqlFrom, column, text};
 
     #[test]
     fn values_that_are_printed_alike_give_different_digests() {
         let digest = |value| {
-            let select = SqlSelect::all_and([], SqlTable::named("t")).filter([column("a").equals(text(value))]);
+            let select = SqlSelect::all_and([], SqlFrom::named("t")).filter([column("a").equals(text(value))]);
             BuiltQuery::new(select).digest
         };
         assert_ne!(digest("a'b"), digest("a''b"));

@@ -12,7 +12,7 @@ use holdfast_model::suggestions::advice;
 use sqlparser::ast::{self, Expr, Ident, JoinConstraint, SelectItem, SetExpr, TableAlias, TableFactor};
 use sqlparser::tokenizer::{Span, TokenWithSpan};
 
-use super::builder::{self, SqlExpr, SqlTable};
+use super::builder::{self, SqlExpr, SqlFrom};
 use super::built_query::{BuiltQuery, digest_of};
 use super::normalised_sql::TextLimits;
 use super::parameters::QueryText;
@@ -27,7 +27,7 @@ const BYTES_PER_TOKEN: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TreeEdit {
     /// Takes the place of a table, under its alias or else under `name`.
-    Table { table: SqlTable, name: String },
+    Table { table: SqlFrom, name: String },
     /// Takes the place of a call or a column.
     Value { value: Box<SqlExpr>, columns: ColumnNaming },
     /// An aggregate counts only the rows with this condition.

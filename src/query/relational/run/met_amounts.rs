@@ -7,20 +7,19 @@ use std::collections::BTreeMap;
 use arrow::array::ArrayRef;
 use holdfast_model::doubt::DoubtCode;
 
-use super::Runner;
 use super::batch::bytes_of;
 use super::pipeline::RowPipeline;
+use super::workspace::Workspace;
 use crate::QueryError;
 use crate::engine::keyed_amounts::{KeyedAmounts, have_several_currencies};
-use crate::note::NoteKind;
 use crate::relational::budget::HeldMemory;
 use crate::relational::columns::{ColumnNumber, ColumnSet};
-use crate::relational::meetings::{AmountSource, Meeting, MeetingHarm};
+use crate::relational::meetings::{AmountMeetings, AmountSource, Meeting, MeetingHarm};
 use crate::relational::plan::GroupBy;
 use crate::relational::traced_amounts::SourceNumber;
 
 /// One measure's values, from one run of its grouping.
-pub struct SeenAmounts<'a> {
+struct SeenAmounts<'a> {
     source: SourceNumber,
     keys: BTreeMap<ColumnNumber, ArrayRef>,
     amounts: ArrayRef,
@@ -28,10 +27,19 @@ pub struct SeenAmounts<'a> {
     _held: HeldMemory<'a>,
 }
 
-impl<'a> Runner<'a> {
-    pub(super) fn keep_amounts(&mut self, group: &GroupBy, groups: &RowPipeline<'a>) -> Result<(), QueryError> {
-        let meetings = &self.plan.meetings;
-        let work = self.work;
+pub struct MetAmounts<'a> {
+    meetings: &'a AmountMeetings,
+    work: Workspace<'a>,
+    seen: Vec<SeenAmounts<'a>>,
+}
+
+impl<'a> MetAmounts<'a> {
+    pub fn new(meetings: &'a AmountMeetings, work: Workspace<'a>) -> Self {
+        Self { meetings, work, seen: Vec::new() }
+    }
+
+    pub fn keep(&mut self, group: &GroupBy, groups: &RowPipeline<'a>) -> Result<(), QueryError> {
+        let Self { meetings, work, .. } = *self;
         for (source, AmountSource { call, amount, currency }) in meetings.sources.iter().enumerate() {
             let is_own = group.calls.iter().any(|it| it.output == *call);
             if !is_own || meetings.all.iter().all(|it| !it.sources.contains(&source)) {
@@ -47,15 +55,15 @@ impl<'a> Runner<'a> {
             let key = |key: ColumnNumber| Ok((key, rows.column(key, work.budget)?));
             let keys: BTreeMap<_, _> = keys.into_iter().map(key).collect::<Result<_, QueryError>>()?;
             let held = work.budget.hold(keys.values().chain([&amounts, &currencies]).map(bytes_of).sum())?;
-            self.seen_amounts.push(SeenAmounts { source, keys, amounts, currencies, _held: held });
+            self.seen.push(SeenAmounts { source, keys, amounts, currencies, _held: held });
         }
         Ok(())
     }
 
     /// Stops the query with `QueryError::Doubt` if several currencies may have met. `rows`: of the answer.
-    pub(super) fn check_meetings(&self, rows: usize) -> Result<(), QueryError> {
-        let meetings = &self.plan.meetings;
-        let is_noted = self.notes.iter().any(|note| note.kind == NoteKind::AddedCurrencies);
+    /// `is_noted`: it has a note that currencies are added.
+    pub fn check(&self, rows: usize, is_noted: bool) -> Result<(), QueryError> {
+        let meetings = self.meetings;
         for Meeting { sources, keys, harm } in &meetings.all {
             let matters = match harm {
                 MeetingHarm::Always => true,
@@ -63,7 +71,7 @@ impl<'a> Runner<'a> {
                 MeetingHarm::IfCutAt(limit) => rows >= *limit,
             };
             let of_side = |side: usize| {
-                self.seen_amounts.iter().filter(move |it| it.source == sources[side]).map(move |it| KeyedAmounts {
+                self.seen.iter().filter(move |it| it.source == sources[side]).map(move |it| KeyedAmounts {
                     keys: keys.iter().map(|pair| it.keys[&pair[side]].clone()).collect(),
                     amounts: it.amounts.clone(),
                     currencies: it.currencies.clone(),

@@ -41,12 +41,12 @@ use super::scalar::Scalar;
 use crate::QueryError;
 use crate::engine::{CASE_NOTE, MAX_ANSWER_BYTES, MAX_NOTES};
 use crate::named_data::NamedData;
-use crate::note::AnswerNote;
+use crate::note::{AnswerNote, NoteKind};
 use crate::quality::add_new;
 use crate::sql::amounts::AmountCurrency;
 use batch::{LazyBatch, bytes_of};
 use key_filter::JoinKeyFilter;
-use met_amounts::SeenAmounts;
+use met_amounts::MetAmounts;
 use pipeline::RowPipeline;
 use workspace::Workspace;
 
@@ -87,7 +87,7 @@ struct Runner<'a> {
     /// For recursions: their last rounds, and the rows that all rounds share.
     kept: BTreeMap<ColumnNumber, RowPipeline<'a>>,
     notes: Vec<AnswerNote>,
-    seen_amounts: Vec<SeenAmounts<'a>>,
+    met_amounts: MetAmounts<'a>,
 }
 
 /// The answer, and the notes on it. `contexts`: as in `Workspace`.
@@ -117,7 +117,8 @@ pub fn run(
     if rows.len() > limits.rows {
         return Err(QueryError::RowsLimit(limits.rows));
     }
-    runner.check_meetings(rows.len())?;
+    let is_noted = runner.notes.iter().any(|note| note.kind == NoteKind::AddedCurrencies);
+    runner.met_amounts.check(rows.len(), is_noted)?;
     let columns = rows.columns(&plan.result.columns, work.budget)?;
     if columns.iter().map(bytes_of).sum::<usize>() > MAX_ANSWER_BYTES {
         return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES).into());
@@ -133,7 +134,16 @@ pub fn run(
 impl<'a> Runner<'a> {
     fn new(plan: &'a RelationalPlan, reader: &'a mut dyn TableReader, work: Workspace<'a>) -> Self {
         let (shared, outer_values, kept, notes) = Default::default();
-        Self { plan, reader, work, shared, outer_values, kept, notes, seen_amounts: Vec::new() }
+        Self {
+            plan,
+            reader,
+            work,
+            shared,
+            outer_values,
+            kept,
+            notes,
+            met_amounts: MetAmounts::new(&plan.meetings, work),
+        }
     }
 
     /// The rows of `node`, with at least the `needed` columns. Rows that `filters` would drop may be left out.
@@ -162,7 +172,7 @@ impl<'a> Runner<'a> {
             PlanOperator::Group(group) => {
                 let (rows, _) = self.first_input(node, &node.operator.reads(), filters)?;
                 let groups = self.group(rows, group, node.inputs.get(1))?;
-                self.keep_amounts(group, &groups).map(|()| groups)
+                self.met_amounts.keep(group, &groups).map(|()| groups)
             }
             PlanOperator::SoleValues(all) => {
                 Ok(sole_values::checked(work, self.first_input(node, &read, filters)?.0, all, needed))

@@ -17,6 +17,12 @@ type Cell = Option<String>;
 #[derive(Default)]
 pub struct CsvTable(Vec<(String, Vec<Cell>)>);
 
+/// Its label, or its name if another has that label, too.
+pub fn heading<'a>(measure: &'a MeasureDocument, all: impl IntoIterator<Item = &'a MeasureDocument>) -> &'a str {
+    let is_shared = all.into_iter().any(|it| it.label == measure.label && it.name != measure.name);
+    if is_shared { &measure.name } else { &measure.label }
+}
+
 impl CsvTable {
     fn add(&mut self, heading: impl Into<String>, cells: impl IntoIterator<Item = Cell>) {
         self.0.push((heading.into(), cells.into_iter().collect()));
@@ -69,7 +75,7 @@ impl CsvTable {
 
     /// `None`: it has no numbers.
     pub fn of_tile(tile: TileDocument, measures: &BTreeMap<String, MeasureDocument>) -> Option<Self> {
-        let label = |name: &String| measures.get(name).map_or("", |it| it.label.as_str());
+        let label = |name: &String| measures.get(name).map_or("", |it| heading(it, measures.values()));
         let own = Vec::from_iter(tile.measure.iter().map(label));
         let row = |groups, cell: MeasureCell| MeasureRow {
             window: None,

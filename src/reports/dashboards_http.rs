@@ -185,6 +185,11 @@ impl AskedDashboard {
         let most = self.service.settings().rows_limit - 1;
         let mut document = self.computed(None, Some(most), |document, _, _| document).await?;
         let tile = document.tiles.remove(0);
+        if let Some(column) = tile.unfiltered.first() {
+            return Err(bad_parameter(format!(
+                "this tile lacks '{column}', and CSV cannot say that; leave out that filter"
+            )));
+        }
         match &tile.content {
             TileContent::Failed { problem: TileProblem { code, detail, status } } => {
                 let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);

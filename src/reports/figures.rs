@@ -83,6 +83,9 @@ impl Figures {
             starts,
             found: BTreeMap::new(),
         };
+        for hours in period.unclear_hours(measure, request.is_by_window) {
+            all.quality.add(DoubtKind::Clocks, hours);
+        }
         let first_key = comparison::key_column(request.measures.len(), period);
         let spans = if request.is_by_window { &[BEFORE, AFTER][..] } else { &[BEFORE, AFTER, WHOLE] };
         for group in comparison::read(rows, measure, *place, period)?.into_iter().flat_map(|(_, groups)| groups) {

@@ -18,7 +18,7 @@ use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::de::DeserializeOwned;
 
 use crate::asking_http::{self, Parameters, bad_parameter, find_dashboard, find_measure, json, respond, told};
-use crate::csv::CsvTable;
+use crate::csv::{self, CsvTable};
 use crate::definition::Dashboard;
 use crate::definitions_service;
 use crate::document::{ListedMeasure, MeasureAnswer, MeasureList, RowsAnswer};
@@ -152,7 +152,8 @@ pub async fn measures(
         );
         return Err(bad_parameter(detail));
     }
-    let labels: Vec<_> = answer.measures.iter().map(|it| it.measure.label.as_str()).collect();
+    let shown = || answer.measures.iter().map(|it| &it.measure);
+    let labels: Vec<_> = shown().map(|measure| csv::heading(measure, shown())).collect();
     asking_http::respond_with_csv(
         &request,
         &CsvTable::of_measures(&answer.by, &labels, &answer.rows),

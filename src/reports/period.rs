@@ -14,9 +14,11 @@ use holdfast_query::measures::Measure;
 use holdfast_query::measures::branch::QueryTimes;
 use holdfast_query::measures::levels::LevelMoment;
 use holdfast_query::measures::select::MeasureSelect;
+use holdfast_query::measures::source::SourceClocks;
 use holdfast_query::sql::builder::{self, SqlExpr, number};
 use holdfast_query::text;
 
+pub const HOUR_US: i64 = DAY_US / 24;
 /// Months, quarters and years differ by so many days.
 const LIKE_LENGTHS: u32 = 3;
 /// A longer span is compared by whole days: its hours would be many, and matter little.
@@ -39,6 +41,8 @@ pub struct Period {
     pub calendar: Calendar,
     /// The merchant's, if its clocks are not the cluster's. All times here are then shown as the windows of `zone_by` are.
     pub zone: Option<Tz>,
+    /// The request names the merchant's zone, which may be the cluster's.
+    pub has_zone: bool,
     pub now_us: i64,
     pub today: Day,
     /// The previous span, which is empty if nothing is compared, and the one that is asked for.
@@ -96,6 +100,7 @@ impl Period {
         Ok(Self {
             calendar: calendar.clone(),
             zone: None,
+            has_zone: false,
             now_us,
             today,
             spans: [previous, days],
@@ -167,6 +172,21 @@ impl Period {
             true => times.contains(&self.now_us),
             false => !measure.formula.has_level() || times.start <= self.now_us,
         }
+    }
+
+    /// Around the hours that the cluster's clocks skip and the measure's may not. Queries have no window for those, so their rows
+    /// are in a neighbour. That matters only where a day is divided.
+    pub fn unclear_hours(&self, measure: &Measure, is_by_window: bool) -> Vec<Range<i64>> {
+        let has_own_clocks = measure.sources().iter().any(|source| source.clocks == SourceClocks::Own);
+        let has_other_clocks = self.zone.is_some() || has_own_clocks && !self.has_zone;
+        let is_divided = |at_us: &i64| match is_by_window && self.grain <= WindowKind::Hour {
+            true => [BEFORE, AFTER].iter().any(|span| self.instants(*span).contains(at_us)),
+            false => {
+                self.cuts_us.iter().flatten().any(|cut_us| cut_us == at_us && self.day_beginning_at(*at_us).is_none())
+            }
+        };
+        let skips = self.calendar.skips(WindowKind::Hour).take_while(|_| has_other_clocks);
+        skips.filter(is_divided).map(|at_us| at_us - HOUR_US..at_us + HOUR_US).collect()
     }
 
     pub fn windows(&self, span: usize) -> Vec<Range<i64>> {
@@ -299,7 +319,6 @@ mod tests {
 
     /// A Sunday on which Berlin's clocks go back.
     const DAY: Day = 20_751;
-    const HOUR_US: i64 = DAY_US / 24;
 
     fn period(request: SpanRequest, local_hour: i64) -> Period {
         let berlin = Calendar::new("Europe/Berlin").expect("a zone");

@@ -8,9 +8,8 @@ use holdfast_query::measures::conversion::ExchangeRates;
 use holdfast_query::sql::builder::SqlExpr;
 
 use crate::filter::ColumnFilter;
-use crate::period::Period;
+use crate::period::{HOUR_US, Period};
 
-const HOUR_US: i64 = DAY_US / 24;
 /// A level may count the rows of so many days before a span.
 const LOOKED_BACK_DAYS: i32 = 366;
 

@@ -13,13 +13,14 @@ use holdfast_query::measures::counted_rows::RowsBehind;
 use crate::document::{AnsweredMeasure, MeasureAnswer, MeasureDocument, PeriodDocument, RowsAnswer};
 use crate::figures::{Figures, MeasureRows};
 use crate::ordering::OrderTerm;
+use crate::period::AFTER;
 use crate::queries::{QueryPlace, RowReach, TileQueries};
 use crate::request::{MeasureRequest, RequestScope};
 use crate::rights::MeasureRights;
 use crate::rows::{self, RowList};
 use crate::run_service::ReportRun;
 use crate::table::{self, MeasureTable};
-use crate::tile_quality::TileQuality;
+use crate::tile_quality::{DoubtKind, TileQuality};
 use crate::why;
 
 /// Figures and their rows take about so many times the memory of their answers.
@@ -111,10 +112,15 @@ impl ReportRun<'_> {
         let columns = rows::all_columns(source);
         let limit = request.places.len();
         let list = RowList { source, columns: &columns, offset: request.places.start, limit, catalog: self.catalog };
-        let select = list.counted(counted, &request.scope, request.times);
+        let select = list.counted(counted, &request.scope, request.times.clone());
         let answer = self.answer(select, RowReach::of(request.measure)).await?;
         let mut quality = answer.quality;
         self.judge_rows(source, &columns, &mut quality);
+        let period = &request.scope.period;
+        let unclear = period.unclear_hours(request.measure, request.times != period.instants(AFTER));
+        for hours in unclear.into_iter().filter(|it| it.contains(&request.times.start)) {
+            quality.add(DoubtKind::Clocks, hours);
+        }
         let columns = list.shown_columns(&answer.rows, self.language);
         let mut rows = list.shown_rows(&answer.rows);
         self.name(rows::unnamed(&mut rows, &columns)).await.iter().for_each(|names| quality.merge(names));

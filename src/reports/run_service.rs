@@ -85,6 +85,7 @@ impl<'a> ReportRun<'a> {
         let now_us = self.caller.timezone.map_or(now_us, |zone| calendar.as_in(zone, now_us));
         let mut period = Period::new(request, measures, calendar, now_us)?;
         period.zone = clocks::other_than_clusters(self.caller.timezone, self.catalog);
+        period.has_zone = self.caller.timezone.is_some();
         Ok(period)
     }
 

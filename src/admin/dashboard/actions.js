@@ -53,5 +53,6 @@ export function rowsOf(clicked, measure, { group, window } = {}) {
 export async function saveTile({ client, locale, board, tile, filters, parameters }, index, more) {
   const { from, to } = { ...board, ...tile.span };
   const name = [titleOf({ locale, board }, tile), ...Object.values(filters).flat().map((it) => it ?? ""), from, to];
-  save(await client.tileCsv(board.name, index, { ...parameters, ...more }), name, tile.quality.exact);
+  const own = { ...parameters, filter: asParameters(filters), ...more };
+  save(await client.tileCsv(board.name, index, own), name, tile.quality.exact);
 }

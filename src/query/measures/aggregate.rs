@@ -5,10 +5,11 @@
 use arrow::datatypes::DataType;
 use holdfast_model::aggregate_call::{AggregateCall, function_name, output_type};
 use holdfast_model::aggregate_table::{SqlAggregate, aggregate_named};
-use holdfast_model::expr::parse_whole;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::{Function, Metric};
 use sqlparser::ast::{self, Expr};
 
+use super::metric_texts;
 use super::part::PartFunction;
 use super::timings::plain_arguments;
 use crate::sql::builder::{SqlExpr, all_of, number};
@@ -21,6 +22,8 @@ pub struct MeasureAggregate {
     /// `None`: `count(*)`.
     pub argument: Option<Expr>,
     pub filter: Option<Expr>,
+    /// What queries compute in its place. It may have `collate`, which a definition may not.
+    pub collated: Option<Box<Self>>,
 }
 
 impl From<AggregateCall> for MeasureAggregate {
@@ -33,7 +36,7 @@ impl From<AggregateCall> for MeasureAggregate {
             Function::Max => Some(PartFunction::Max),
             Function::Avg => None,
         };
-        Self { function, argument, filter }
+        Self { function, argument, filter, collated: None }
     }
 }
 
@@ -60,7 +63,7 @@ impl MeasureAggregate {
             _ => return Ok(AggregateCall::recognise(call, text).map_err(|error| error.message)?.map(Self::from)),
         };
         let filter = call.filter.as_deref().cloned();
-        Ok(Some(Self { function: Some(function), argument: Some(argument.clone()), filter }))
+        Ok(Some(Self { function: Some(function), argument: Some(argument.clone()), filter, collated: None }))
     }
 
     /// The one that has the same type, and is as little told by a metric's rows.
@@ -91,7 +94,7 @@ impl MeasureAggregate {
     }
 
     /// For one that the metric's rows tell: the same over the rows of its table.
-    pub fn over_rows_of(&self, metric: &Metric) -> Option<Self> {
+    pub fn over_rows_of(&self, metric: &Metric, catalog: &Catalog) -> Option<Self> {
         let own = match self.argument.as_ref().map(without_parentheses) {
             Some(Expr::Identifier(name)) => {
                 metric.aggregates.iter().find(|it| it.name.eq_ignore_ascii_case(&name.value))
@@ -100,9 +103,15 @@ impl MeasureAggregate {
         };
         // Groups have the same names in both.
         let Some(own) = own else { return Some(self.clone()) };
-        let Expr::Function(call) = parse_whole(&own.sql).ok()? else { return None };
-        let inner = Self::recognise(&call, &own.sql).ok()??;
-        let filter = all_of(inner.filter.iter().chain(&self.filter).cloned().map(SqlExpr::from));
-        Some(Self { filter: filter.map(Into::into), ..inner })
+        Some(metric_texts::aggregate(&own.sql, metric, catalog).ok()?.and_only(self.filter.as_ref()))
+    }
+
+    fn and_only(self, condition: Option<&Expr>) -> Self {
+        let filter = all_of(self.filter.iter().chain(condition).cloned().map(SqlExpr::from));
+        Self {
+            filter: filter.map(Into::into),
+            collated: self.collated.map(|it| Box::new(it.and_only(condition))),
+            ..self
+        }
     }
 }

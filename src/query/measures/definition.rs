@@ -22,6 +22,7 @@ use super::ambiguity::Ambiguity;
 use super::conversion::ExchangeRates;
 use super::formula::{Arithmetic, Formula};
 use super::levels::MeasureLevel;
+use super::metric_texts;
 use super::part::{Part, PartFunction, PartMoney};
 use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use super::timings::{self, Timing};
@@ -131,7 +132,10 @@ impl<'a> Definer<'a> {
         let is_in_metric = |it: &Measure| it.sources() == [&own];
         match combined(metric, aggregate).and_then(|value| measure(value.into(), in_metric).ok()).filter(is_in_metric) {
             Some(found) => Ok(found),
-            None => measure(parse_whole(&config.value).map_err(|it| it.message)?, Scope::of(&config, Some(&rows))),
+            None => {
+                let call = metric_texts::aggregate(&aggregate.sql, metric, self.catalog)?;
+                self.finish(name, self.aggregate(&call, Scope::of(&config, Some(&rows)))?, config.clone())
+            }
         }
     }
 
@@ -265,7 +269,7 @@ impl<'a> Definer<'a> {
         let source = scope.source.ok_or("an aggregate needs `from`: a metric, a view or a table")?;
         match (self.parts(call, source, scope), scope.rows) {
             (Ok(Formula::Part(part)), Some(rows)) => {
-                let same = source.metric.as_ref().and_then(|metric| call.over_rows_of(metric));
+                let same = source.metric.as_ref().and_then(|metric| call.over_rows_of(metric, self.catalog));
                 let over_rows = match same.and_then(|same| self.parts(&same, rows, scope).ok()) {
                     Some(Formula::Part(same)) if same.money == part.money => Some(same),
                     _ => None,
@@ -314,7 +318,8 @@ impl<'a> Definer<'a> {
         }
         let amount = call.argument.as_ref().filter(|_| !is_count);
         let money = amount.map(|amount| self.money(amount, source, scope.config)).transpose()?.flatten();
-        let mut value = call.argument.clone().map_or_else(|| number(1), SqlExpr::from);
+        let computed = call.collated.as_deref().unwrap_or(call);
+        let mut value = computed.argument.clone().map_or_else(|| number(1), SqlExpr::from);
         if money.as_ref().is_some_and(|it| it.is_in_minor_units) {
             value = value.times(source.minor_unit(scope.config.currency.as_deref(), self.catalog)?);
         }
@@ -322,7 +327,7 @@ impl<'a> Definer<'a> {
         if output == DataType::Float64 && picks_a_value {
             value = value.cast(SqlCast::Decimal { digits: 28, scale: 6 });
         }
-        if let Some(filter) = &call.filter {
+        if let Some(filter) = &computed.filter {
             value = value.only_if(filter.clone().into());
         }
         let money = money.map(|it| it.money);

@@ -23,6 +23,7 @@ pub mod expansion;
 pub mod formula;
 pub mod levels;
 pub mod listing;
+mod metric_texts;
 mod named_rows;
 pub mod null_visibility;
 pub mod part;

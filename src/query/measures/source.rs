@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use holdfast_model::catalog::Catalog;
-use holdfast_model::expr::{Expr, parse_whole};
+use holdfast_model::expr::Expr;
 use holdfast_model::metric::{Function, Metric, WINDOW_START};
 use holdfast_model::schema::Table;
 use holdfast_model::suggestions::advice;
@@ -16,6 +16,7 @@ use sqlparser::ast;
 
 use super::ambiguity::Ambiguity;
 use super::column_kinds::{ColumnRisks, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
+use super::metric_texts;
 use super::value_rows::{ValueRole, ValueRows};
 use crate::relational::view_plan;
 use crate::sql::amounts::MINOR_UNIT;
@@ -175,8 +176,7 @@ impl MeasureSource {
         let dimensions = rows.dimensions.iter().filter(|it| own.dimensions.contains(it) || is_currency(it));
         rows.dimensions = dimensions.cloned().collect();
         let rows_of = Some(own.read_as().to_owned());
-        let filter = metric.filter_text.as_deref().map(parse_whole).transpose().map_err(|error| error.message)?;
-        Ok(Self { name: own.name, filter: filter.map(SqlExpr::from), rows_of, ..rows })
+        Ok(Self { name: own.name, filter: metric_texts::condition(metric, catalog)?, rows_of, ..rows })
     }
 
     pub fn of_table(table: &Table, catalog: &Catalog) -> Result<Self, String> {

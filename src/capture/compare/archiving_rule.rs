@@ -53,6 +53,13 @@ pub fn identities(table: &Table, rows: &RecordBatch) -> Result<Vec<u64>, ArrowEr
     Ok(row_bytes(rows, identity(table))?.iter().map(|key| xxh3_64(key.as_ref())).collect())
 }
 
+/// A row by its [`traces`] and its [`identities`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TracedRow {
+    pub trace: u64,
+    pub identity: u64,
+}
+
 /// Of the rows of a comparison.
 #[derive(Default)]
 pub struct RowHashes {

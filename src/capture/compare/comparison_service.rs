@@ -2,6 +2,7 @@
 //!
 //! Invariant: the database is read once. The file has no name, so it goes with the comparison, however that ends.
 
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -16,9 +17,9 @@ use holdfast_model::schema::Table;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::archive::file_service::{Compute, OffThread};
 
-use super::archiving_rule::ArchivingRule;
+use super::archiving_rule::{ArchivingRule, TracedRow};
 use super::compared_rows::{ComparedRows, ComparedSide, unreadable_rows};
-use super::difference::{ComparedDifference, InsertTraces, difference, moved};
+use super::difference::{ComparedDifference, InsertTraces, OldRows, difference};
 use super::range_sums::{RangeSums, ranges_of};
 use super::unsettled_inserts::UnsettledInserts;
 use crate::blocking_error::WorkError;
@@ -143,18 +144,42 @@ impl TableComparison {
 
     /// Once both sides are whole. The arguments are the rule's fields.
     pub async fn archiving_rule(&self, at_us: i64, inserts: UnsettledInserts) -> Result<ArchivingRule, WorkError> {
-        let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
         let unmoved = ArchivingRule::new(at_us, inserts);
-        let InsertTraces { listed: mut all, mut possible } = self.traces_of_inserts(unmoved.clone()).await?;
+        let InsertTraces { listed, possible } = self.traces_of_inserts(unmoved.clone()).await?;
+        let OldRows { new, taken_back } = self.old_rows(&unmoved).await?;
+        // A row that replaces one of its own key has not moved, whoever else has its values.
+        let spent: HashSet<_> = taken_back.iter().map(|row| row.identity).collect();
+        let traces = |rows: Vec<TracedRow>| {
+            let each_once: BTreeSet<_> = rows.into_iter().filter(|row| !spent.contains(&row.identity)).collect();
+            Vec::from_iter(each_once.into_iter().map(|row| row.trace))
+        };
+        let mut moved = traces([listed, new].concat());
+        let mut maybe_moved = traces(possible);
+        if !moved.is_empty() {
+            // Of several merchants' equal rows, nothing tells which one has moved.
+            let trial = ArchivingRule { moved: moved.clone().into(), ..unmoved.clone() };
+            let mut surplus = HashMap::<_, i64>::new();
+            self.old_rows(&trial).await?.taken_back.iter().for_each(|row| *surplus.entry(row.trace).or_default() += 1);
+            for trace in taken_back.iter().map(|row| row.trace).chain(moved.iter().copied()) {
+                *surplus.entry(trace).or_default() -= 1;
+            }
+            maybe_moved.extend(moved.extract_if(.., |trace| surplus[trace] > 0));
+            maybe_moved.sort_unstable();
+        }
+        Ok(ArchivingRule { moved: moved.into(), maybe_moved: maybe_moved.into(), ..unmoved })
+    }
+
+    /// Those that a correction by this rule would change.
+    async fn old_rows(&self, archived: &ArchivingRule) -> Result<OldRows, WorkError> {
+        let (table, partitions) = self.run(|sides| Ok((sides.table.clone(), sides.partitions.len()))).await?;
+        let mut found = OldRows::default();
         for partition in (0..partitions).filter(|_| table.history.archives()) {
-            let mut difference = self.difference(PartitionId(partition as u16), &unmoved).await?;
+            let mut difference = self.difference(PartitionId(partition as u16), archived).await?;
             while let Some(rows) = difference.next_part().await? {
-                all.extend(moved(&table, &rows, at_us).map_err(|error| failure(&table, &error.into()))?);
+                found.add(&table, &rows, archived.at_us).map_err(|error| failure(&table, &error.into()))?;
             }
         }
-        all.sort_unstable();
-        possible.sort_unstable();
-        Ok(ArchivingRule { moved: all.into(), maybe_moved: possible.into(), ..unmoved })
+        Ok(found)
     }
 
     /// Both sides have these rows, so no difference shows them.
@@ -163,7 +188,12 @@ impl TableComparison {
             return Ok(InsertTraces::default());
         }
         self.run(move |Sides { table, file, partitions, .. }| {
-            let listed = archived.inserts.compared.changed().map(|row| row.trace).collect();
+            let listed = archived
+                .inserts
+                .compared
+                .changed()
+                .map(|row| TracedRow { trace: row.trace, identity: row.key.identity })
+                .collect();
             let mut traces = InsertTraces { listed, possible: Vec::new() };
             let all = partitions.iter().flat_map(|sides| &sides.stored);
             for stored in all.filter(|stored| stored.side == ComparedSide::Database) {

@@ -17,7 +17,7 @@ use holdfast_model::rows::{as_unreadable, body_schema, weights};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::row_times;
 
-use super::archiving_rule::{ArchivingRule, RowHashes, RowVersion, identities, traces};
+use super::archiving_rule::{ArchivingRule, RowHashes, RowVersion, TracedRow, identities, traces};
 use super::inserted_rows::KeyAtTime;
 use super::range_sums::{identity, row_bytes};
 use crate::rows::row_buffer::PartitionBuffer;
@@ -86,29 +86,50 @@ fn has_only(table: &Table, rows: &RecordBatch, sign: i64) -> Result<Vec<bool>, A
     Ok(runs(rows, identity(table))?.into_iter().flat_map(of_key).collect())
 }
 
-/// The traces of the old rows of a difference whose keys are new. They may have had another partition key.
-pub fn moved(table: &Table, rows: &RecordBatch, at_us: i64) -> Result<Vec<u64>, ArrowError> {
-    let are_new = has_only(table, rows, 1)?.into_iter().zip(row_times(rows.column(table.time)));
-    let are_moved = are_new.map(|(is_new, time)| is_new && table.history.is_archived(time, at_us));
-    Ok(traces(table, rows)?.into_iter().zip(are_moved).filter_map(|(trace, is_it)| is_it.then_some(trace)).collect())
+fn traced(table: &Table, rows: &RecordBatch) -> Result<Vec<TracedRow>, ArrowError> {
+    let both = identities(table, rows)?.into_iter().zip(traces(table, rows)?);
+    Ok(both.map(|(identity, trace)| TracedRow { trace, identity }).collect())
 }
 
-/// Of the database's rows that were old when the log inserted them. They, too, may have had another partition key.
+/// Of a difference.
+#[derive(Default)]
+pub struct OldRows {
+    /// Their keys are new. They may have had another partition key.
+    pub new: Vec<TracedRow>,
+    pub taken_back: Vec<TracedRow>,
+}
+
+impl OldRows {
+    pub fn add(&mut self, table: &Table, rows: &RecordBatch, at_us: i64) -> Result<(), ArrowError> {
+        let are_new = has_only(table, rows, 1)?;
+        let times = row_times(rows.column(table.time));
+        let weights = weights(rows).unwrap_or_default();
+        for (at, row) in traced(table, rows)?.into_iter().enumerate() {
+            if table.history.is_archived(times[at], at_us) {
+                self.new.extend(are_new[at].then_some(row));
+                self.taken_back.extend((weights[at] < 0).then_some(row));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The database's rows that were old when the log inserted them. They, too, may have had another partition key.
 #[derive(Default)]
 pub struct InsertTraces {
-    pub listed: Vec<u64>,
-    /// Of the rows that may be unlisted ones.
-    pub possible: Vec<u64>,
+    pub listed: Vec<TracedRow>,
+    /// The rows that may be unlisted ones.
+    pub possible: Vec<TracedRow>,
 }
 
 impl InsertTraces {
     pub fn add(&mut self, table: &Table, rows: &RecordBatch, archived: &ArchivingRule) -> Result<(), ArrowError> {
-        let keys = identities(table, rows)?.into_iter().zip(row_times(rows.column(table.time)));
-        for ((identity, time), trace) in keys.zip(traces(table, rows)?) {
-            if time.is_some_and(|time| archived.inserts.compared.is_listed(KeyAtTime { identity, time })) {
-                self.listed.push(trace);
+        for (row, time) in traced(table, rows)?.into_iter().zip(row_times(rows.column(table.time))) {
+            if time.is_some_and(|time| archived.inserts.compared.is_listed(KeyAtTime { identity: row.identity, time }))
+            {
+                self.listed.push(row);
             } else if archived.may_be_unlisted(table, time) {
-                self.possible.push(trace);
+                self.possible.push(row);
             }
         }
         Ok(())

@@ -139,6 +139,16 @@ fn i3_an_inserted_row_takes_the_place_of_one_archived_row_however_it_changes() {
 }
 
 #[test]
+fn i2_a_row_that_returns_leaves_other_merchants_equal_rows_and_one_that_may_be_either_is_in_doubt() {
+    let twins = [(1, 1, 10, 5), (2, 1, 10, 5)];
+    for (back, outcome) in [(twins[0], Outcome::Exact(vec![twins[1]])), ((3, 1, 10, 5), Outcome::Doubted)] {
+        let mut story = Story::new(&twins, &[]);
+        story.insert(&[back]);
+        assert_eq!(story.verify(), outcome);
+    }
+}
+
+#[test]
 fn i2_a_row_that_was_not_surely_old_when_it_came_replaces_no_archived_one() {
     let archived = [(1, 1, 10, 5)];
     let young = (1, 1, YOUNG, 8);

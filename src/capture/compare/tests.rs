@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use super::archiving_rule::ArchivingRule;
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
-use super::difference::{at_position, counts, described, difference, moved, parts, split_removals};
+use super::difference::{OldRows, at_position, counts, described, difference, parts, split_removals};
 use super::later_changes::LaterChanges;
 use super::unsettled_inserts::UnsettledInserts;
 use crate::rows::batch_cutter::BatchCutter;
@@ -61,7 +61,9 @@ fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -
             ArchivingRule { moved: moved.into(), ..ArchivingRule::new(DAY_100_US, UnsettledInserts::default()) };
         difference(table, (&sides[0], &sides[1]), &archived).expect("they can be compared").rows
     };
-    let mut traces = moved(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
+    let mut old = OldRows::default();
+    old.add(table, &with(Vec::new()), DAY_100_US).expect("they can be compared");
+    let mut traces = Vec::from_iter(old.new.iter().map(|row| row.trace));
     traces.sort_unstable();
     with(traces)
 }

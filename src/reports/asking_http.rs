@@ -22,13 +22,14 @@ use holdfast_runtime::problem::Problem;
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::csv::CsvTable;
 use crate::definition::{Dashboard, Dashboards};
 use crate::period::Period;
 use crate::run_service::ReportRun;
 use crate::spans::{SpanRequest, SpanWords};
 use crate::tile_quality::TileQuality;
 
+/// With its text.
+const CELL_BYTES: usize = 200;
 const MOST_KEYS: usize = 1_000;
 const MOST_CURRENCY_LETTERS: usize = 16;
 /// In a header, which proxies limit.
@@ -186,12 +187,30 @@ pub fn json(document: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(document).expect("a document is plain data")
 }
 
-/// It holds until something that the run has read changes, or the period is cut elsewhere.
-pub fn live(document: &(impl Serialize + Hash), run: &ReportRun<'_>, period: &Period) -> LiveAnswer {
-    let mut digest = Xxh3::new();
-    document.hash(&mut digest);
+/// It holds until something that the run has read changes, or the period is cut elsewhere. `cells`: about how many it has.
+pub async fn live(
+    document: impl Serialize + Hash + Send + 'static,
+    cells: usize,
+    run: &ReportRun<'_>,
+    period: &Period,
+) -> Result<LiveAnswer, Problem> {
     let valid_until_ms = Some(run.service.now_ms() + (period.valid_until_us() - period.now_us) / 1_000);
-    LiveAnswer { json: json(document), digest: digest.digest(), reads: run.take_reads(), valid_until_ms }
+    let reads = run.take_reads();
+    let write = move || {
+        let mut digest = Xxh3::new();
+        document.hash(&mut digest);
+        LiveAnswer { json: json(&document), digest: digest.digest(), reads, valid_until_ms }
+    };
+    written(cells, run, write).await
+}
+
+/// A large answer is written on a thread, within its client's share.
+pub async fn written<T: Send + 'static>(
+    cells: usize,
+    run: &ReportRun<'_>,
+    write: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    run.compute(cells * CELL_BYTES, write).await.map_err(|error| told(error, &run.caller))
 }
 
 pub fn wants_csv(request: &HttpRequest) -> Option<CsvTexts> {
@@ -212,11 +231,11 @@ pub fn respond(request: &HttpRequest, json: Vec<u8>) -> Result<HttpResponse, Pro
 /// The quality is in a header.
 pub fn respond_with_csv(
     request: &HttpRequest,
-    table: &CsvTable,
+    file: Vec<u8>,
     texts: CsvTexts,
     quality: &TileQuality,
 ) -> Result<HttpResponse, Problem> {
-    let mut response = response(request, AnswerForm::Csv(texts), table.written(texts))?;
+    let mut response = response(request, AnswerForm::Csv(texts), file)?;
     let quality =
         header::HeaderValue::from_bytes(&json(&quality.within(MOST_DOUBTS))).expect("it has no text of a user");
     response.headers_mut().insert(header::HeaderName::from_static("holdfast-quality"), quality);

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use holdfast_query::answer::{CsvTexts, write_csv_text};
 
 use crate::document::{
-    Cohort, GroupsSet, MeasureCell, MeasureDocument, MeasureRow, SeriesSet, ShownColumn, ShownRow, ShownValue,
-    TileContent, TileDocument,
+    Cohort, GroupsSet, MeasureAnswer, MeasureCell, MeasureDocument, MeasureRow, SeriesSet, ShownColumn, ShownRow,
+    ShownValue, TileContent, TileDocument,
 };
 
 type Cell = Option<String>;
@@ -18,7 +18,7 @@ type Cell = Option<String>;
 pub struct CsvTable(Vec<(String, Vec<Cell>)>);
 
 /// Its label, or its name if another has that label, too.
-pub fn heading<'a>(measure: &'a MeasureDocument, all: impl IntoIterator<Item = &'a MeasureDocument>) -> &'a str {
+fn heading<'a>(measure: &'a MeasureDocument, all: impl IntoIterator<Item = &'a MeasureDocument>) -> &'a str {
     let is_shared = all.into_iter().any(|it| it.label == measure.label && it.name != measure.name);
     if is_shared { &measure.name } else { &measure.label }
 }
@@ -41,7 +41,12 @@ impl CsvTable {
         }
     }
 
-    pub fn of_measures(by: &[ShownColumn], labels: &[&str], rows: &[MeasureRow]) -> Self {
+    pub fn of_answer(answer: &MeasureAnswer) -> Self {
+        let shown = || answer.measures.iter().map(|it| &it.measure);
+        Self::of_measures(&answer.by, &Vec::from_iter(shown().map(|it| heading(it, shown()))), &answer.rows)
+    }
+
+    fn of_measures(by: &[ShownColumn], labels: &[&str], rows: &[MeasureRow]) -> Self {
         let mut table = Self::default();
         table.add_unless_empty("window", rows.iter().map(|row| row.window.clone()));
         table.add_unless_empty("previous window", rows.iter().map(|row| row.previous_window.clone()));

@@ -150,7 +150,7 @@ impl AskedDashboard {
         &self,
         previews: Option<mpsc::Sender<Preview>>,
         most: Option<usize>,
-        finish: impl FnOnce(DashboardDocument, &ReportRun<'_>, &RequestScope) -> T,
+        finish: impl AsyncFnOnce(DashboardDocument, &ReportRun<'_>, &RequestScope) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
         let parameters = Parameters::of(&self.request, &[&SPAN, &OWN])?;
         let plans = self.service.plans();
@@ -173,42 +173,52 @@ impl AskedDashboard {
             let detail = detail.clone().unwrap_or_else(|| "the keys do not fit the tables".into());
             return Err(problem(QueryError::Keys(detail)));
         }
-        Ok(finish(document, &run, &scope))
+        finish(document, &run, &scope).await
     }
 
     async fn live(self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveAnswer, Problem> {
-        self.computed(previews, None, |document, run, scope| asking_http::live(&document, run, &scope.period)).await
+        // Its tiles' limits keep it small.
+        self.computed(previews, None, async |document, run, scope| {
+            asking_http::live(document, 0, run, &scope.period).await
+        })
+        .await
     }
 
     async fn csv(self, texts: CsvTexts) -> Result<HttpResponse, Problem> {
         // One row more tells that there are more.
         let most = self.service.settings().rows_limit - 1;
-        let mut document = self.computed(None, Some(most), |document, _, _| document).await?;
-        let tile = document.tiles.remove(0);
-        if let Some(column) = tile.unfiltered.first() {
-            return Err(bad_parameter(format!(
-                "this tile lacks '{column}', and CSV cannot say that; leave out that filter"
-            )));
-        }
-        match &tile.content {
-            TileContent::Failed { problem: TileProblem { code, detail, status } } => {
-                let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-                let detail = detail.as_deref().unwrap_or("the operator's own token is told more");
-                return Err(Problem::new(status, code, "The tile has failed", detail));
-            }
-            TileContent::Groups { sets } if sets.iter().any(|set| set.more > 0) => {
-                return Err(problem(QueryError::RowsLimit(most)));
-            }
-            TileContent::Rows { more: true, .. } => return Err(problem(QueryError::RowsLimit(most))),
-            TileContent::Table { row_count, .. } if *row_count > most => {
-                return Err(problem(QueryError::RowsLimit(most)));
-            }
-            _ => {}
-        }
-        let quality = tile.quality.clone();
-        let table = CsvTable::of_tile(tile, &document.measures).ok_or_else(|| bad_parameter("a section has no CSV"))?;
-        asking_http::respond_with_csv(&self.request, &table, texts, &quality)
+        let respond = async |mut document: DashboardDocument, run: &ReportRun<'_>, _: &RequestScope| {
+            let tile = document.tiles.remove(0);
+            check_is_whole(&tile, most)?;
+            let quality = tile.quality.clone();
+            let cells = tile.listed_cells();
+            let write = move || CsvTable::of_tile(tile, &document.measures).map(|table| table.written(texts));
+            let file =
+                asking_http::written(cells, run, write).await?.ok_or_else(|| bad_parameter("a section has no CSV"))?;
+            asking_http::respond_with_csv(&self.request, file, texts, &quality)
+        };
+        self.computed(None, Some(most), respond).await
     }
+}
+
+fn check_is_whole(tile: &TileDocument, most: usize) -> Result<(), Problem> {
+    if let Some(column) = tile.unfiltered.first() {
+        return Err(bad_parameter(format!(
+            "this tile lacks '{column}', and CSV cannot say that; leave out that filter"
+        )));
+    }
+    let is_cut = match &tile.content {
+        TileContent::Failed { problem: TileProblem { code, detail, status } } => {
+            let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            let detail = detail.as_deref().unwrap_or("the operator's own token is told more");
+            return Err(Problem::new(status, code, "The tile has failed", detail));
+        }
+        TileContent::Groups { sets } => sets.iter().any(|set| set.more > 0),
+        TileContent::Rows { more, .. } => *more,
+        TileContent::Table { row_count, .. } => *row_count > most,
+        _ => false,
+    };
+    if is_cut { Err(problem(QueryError::RowsLimit(most))) } else { Ok(()) }
 }
 
 /// All, or the one that `tile` names.
@@ -227,3 +237,7 @@ fn chosen(mut all: Vec<ScopedTile>, parameters: &Parameters, most: Option<usize>
     most.into_iter().for_each(|most| own.tile.kind.list_up_to(most));
     Ok(vec![own])
 }
+
+#[cfg(test)]
+#[path = "dashboards_http_tests.rs"]
+mod tests;

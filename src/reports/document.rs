@@ -411,7 +411,23 @@ impl PeriodDocument {
     }
 }
 
+impl MeasureAnswer {
+    pub fn cells(&self) -> usize {
+        self.rows.len() * (self.by.len() + self.measures.len())
+    }
+}
+
 impl TileDocument {
+    /// Of its groups or rows, which a file has all of.
+    pub fn listed_cells(&self) -> usize {
+        match &self.content {
+            TileContent::Groups { sets } => sets.iter().map(|set| 2 * set.groups.len()).sum(),
+            TileContent::Table { rows, .. } => rows.len() * (1 + self.measures.len()),
+            TileContent::Rows { columns, rows, .. } => rows.len() * columns.len(),
+            _ => 0,
+        }
+    }
+
     pub fn problem(&self) -> Option<&TileProblem> {
         if let TileContent::Failed { problem } = &self.content { Some(problem) } else { None }
     }

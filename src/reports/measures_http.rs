@@ -18,7 +18,7 @@ use holdfast_runtime::problem::{Problem, ProblemDocument};
 use serde::de::DeserializeOwned;
 
 use crate::asking_http::{self, Parameters, bad_parameter, find_dashboard, find_measure, json, respond, told};
-use crate::csv::{self, CsvTable};
+use crate::csv::CsvTable;
 use crate::definition::Dashboard;
 use crate::definitions_service;
 use crate::document::{ListedMeasure, MeasureAnswer, MeasureList, RowsAnswer};
@@ -35,6 +35,7 @@ use crate::spans::{ALL_GRAINS, Comparison, SpanWords};
 const MOST_MEASURES: usize = 20;
 const MOST_GROUPS: usize = 6;
 const MOST_PAGE_ROWS: usize = 100_000;
+const MOST_SINGLE_ROWS: usize = 10_000;
 /// A subscription keeps its request.
 const MOST_BODY_BYTES: usize = 64 << 10;
 
@@ -144,22 +145,19 @@ pub async fn measures(
         return stream_http::stream(&request, move || asked.clone().live()).await;
     }
     let Some(texts) = asking_http::wants_csv(&request) else { return respond(&request, asked.live().await?.json) };
-    let answer = asked.computed(|answer, _, _| answer).await?;
-    if answer.more && asked.body.limit.is_none() {
-        let detail = format!(
-            "the answer has {} rows, and CSV cannot say that some are left out; give `limit`",
-            answer.row_count
-        );
-        return Err(bad_parameter(detail));
-    }
-    let shown = || answer.measures.iter().map(|it| &it.measure);
-    let labels: Vec<_> = shown().map(|measure| csv::heading(measure, shown())).collect();
-    asking_http::respond_with_csv(
-        &request,
-        &CsvTable::of_measures(&answer.by, &labels, &answer.rows),
-        texts,
-        &answer.quality,
-    )
+    let respond = async |answer: MeasureAnswer, run: &ReportRun<'_>, _: &Period| {
+        if answer.more && asked.body.limit.is_none() {
+            let count = answer.row_count;
+            return Err(bad_parameter(format!(
+                "the answer has {count} rows, and CSV cannot say that some are left out; give `limit`"
+            )));
+        }
+        let quality = answer.quality.clone();
+        let file =
+            asking_http::written(answer.cells(), run, move || CsvTable::of_answer(&answer).written(texts)).await?;
+        asking_http::respond_with_csv(&request, file, texts, &quality)
+    };
+    asked.computed(respond).await
 }
 
 #[derive(Clone)]
@@ -171,12 +169,16 @@ struct AskedMeasures {
 
 impl AskedMeasures {
     async fn live(self) -> Result<LiveAnswer, Problem> {
-        self.computed(|answer, run, period| asking_http::live(&answer, run, period)).await
+        let live = async |answer: MeasureAnswer, run: &ReportRun<'_>, period: &Period| {
+            let cells = answer.cells();
+            asking_http::live(answer, cells, run, period).await
+        };
+        self.computed(live).await
     }
 
     async fn computed<T>(
         &self,
-        finish: impl FnOnce(MeasureAnswer, &ReportRun<'_>, &Period) -> T,
+        finish: impl AsyncFnOnce(MeasureAnswer, &ReportRun<'_>, &Period) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
         let body = &*self.body;
         let plans = self.service.plans();
@@ -198,7 +200,7 @@ impl AskedMeasures {
         let period = request.scope.period.clone();
         let described = measures.iter().map(|measure| run.described(measure, &rights)).collect();
         let answer = run.measures(request, described, page).await.map_err(|error| told(error, &run.caller))?;
-        Ok(finish(answer, &run, &period))
+        finish(answer, &run, &period).await
     }
 }
 
@@ -262,18 +264,16 @@ pub async fn measure_rows(
     }
     let asked = rows_request(&body, offered.measure, filters, &run).map_err(bad_parameter)?;
     let answer = run.rows(asked).await.map_err(|error| told(error, &run.caller))?;
-    match asking_http::wants_csv(&request) {
-        None => respond(&request, json(&answer)),
-        Some(_) if answer.more && body.limit.is_none() => {
-            Err(bad_parameter("there are more rows than on one page, and CSV cannot say that; give `limit`"))
-        }
-        Some(texts) => asking_http::respond_with_csv(
-            &request,
-            &CsvTable::of_rows(&answer.columns, &answer.rows),
-            texts,
-            &answer.quality,
-        ),
+    let cells = answer.rows.len() * answer.columns.len();
+    let Some(texts) = asking_http::wants_csv(&request) else {
+        return respond(&request, asking_http::written(cells, &run, move || json(&answer)).await?);
+    };
+    if answer.more && body.limit.is_none() {
+        return Err(bad_parameter("there are more rows than on one page, and CSV cannot say that; give `limit`"));
     }
+    let quality = answer.quality.clone();
+    let write = move || CsvTable::of_rows(&answer.columns, &answer.rows).written(texts);
+    asking_http::respond_with_csv(&request, asking_http::written(cells, &run, write).await?, texts, &quality)
 }
 
 fn rows_request<'a>(
@@ -293,7 +293,8 @@ fn rows_request<'a>(
         _ => return Err("`window` and `grain` go together".into()),
     };
     // One row more tells that there are more.
-    let places = request_body::places(body.offset, body.limit, run.service.settings().rows_limit - 1)?;
+    let places =
+        request_body::places(body.offset, body.limit, MOST_SINGLE_ROWS.min(run.service.settings().rows_limit - 1))?;
     Ok(RowsRequest {
         measure,
         source: body.source,

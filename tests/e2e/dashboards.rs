@@ -43,3 +43,8 @@ fn i1_all_tiles_go_by_the_sellers_calendar_and_compare_like_spans() {
 fn fifteen_usual_reports_on_one_embedded_page_equal_sql_also_when_filtered() {
     check_script("dashboards.reports", &[]);
 }
+
+#[test]
+fn i1_rows_goals_pages_and_files_agree_with_their_figures_also_under_a_collation() {
+    check_script("dashboards.answering", &[]);
+}

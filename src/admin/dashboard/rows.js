@@ -17,7 +17,7 @@ import { pager, rowsTable } from "./table.js";
  */
 
 const PAGE_ROWS = 50;
-const FILE_ROWS = 5000;
+const FILE_ROWS = 10000;
 
 export class RowsDialog {
   /** @type {Opened | null} */

@@ -29,7 +29,6 @@ def section(heading: str, keys: Json) -> str:
 def configuration(shop: Shop, definitions: Definitions) -> str:
     money = shop.money
     sections = [section("[cluster]", {"partitions": 2, "timezone": shop.zone})]
-    sections.append(section("[query]", {"rows_limit": 50_000}))
     for name, rows in shop.tables.items():
         owner, columns = None if name in OWNERLESS else "seller", {it: TYPES[it] for it in rows[0]}
         keys = {"name": name, "key": ["id"], "partition_by": owner, "time": TIMES.get(name), "columns": columns}

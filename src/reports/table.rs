@@ -86,7 +86,7 @@ impl MeasureTable<'_> {
                 filled.entry(slot).or_default().insert(key);
             }
             let with_rows = |line: &TableLine| -> BTreeSet<_> {
-                let slots = [line.value].into_iter().chain(line.previous);
+                let slots = [line.value].into_iter().chain(line.compared).chain(line.previous);
                 slots.filter_map(|slot| filled.get(&slot)).flatten().copied().collect()
             };
             let mut all_keys: BTreeSet<_> = lines.iter().flat_map(with_rows).collect();

@@ -31,7 +31,8 @@ fn i1_money_and_its_units_follow_a_column_through_views_and_an_ambiguous_measure
 
 #[test]
 fn i1_generated_requests_equal_duckdbs_by_every_way_and_tell_a_limited_token_nothing_else() {
-    check_script("requests.check", &["--requests", "200", "--per-shop", "100", "--jobs", "2"]);
+    // So few say little about the share of doubts. `scripts/check --all` asks for 2 % of 20,000.
+    check_script("requests.check", &["--requests", "200", "--per-shop", "100", "--jobs", "2", "--unanswered", "10"]);
 }
 
 #[test]

@@ -98,7 +98,7 @@ codes! {
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
     OldRowAmbiguous "old-row-ambiguous":
         "an old row may have been inserted in place of an archived one with another time or merchant, and both count",
-        "Give such rows their archived time and merchant, run `holdfast verify`, and change them back. \
+        "Give such rows their archived key, time and merchant, run `holdfast verify`, and change them back. \
          Then, or if there are none, run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":
         "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",

@@ -139,6 +139,7 @@ def main() -> None:
     parser.add_argument("--per-shop", type=int, default=500, help="requests for each shop")
     parser.add_argument("--seed", type=int, default=0, help="of the first shop; five in a row have all kinds of money")
     parser.add_argument("--jobs", type=int, default=1, help="shops at once")
+    parser.add_argument("--unanswered", type=float, default=2, help="at most so many per cent are doubted or refused")
     parser.add_argument("--examples", action="store_true", help="also of what is doubted or refused")
     arguments = parser.parse_args()
     environment()
@@ -152,7 +153,7 @@ def main() -> None:
         for example in examples if verdict == "wrong" or arguments.examples else []:
             print(f"{verdict} ({cause}): {example}")
     print(tally.summary())
-    if not tally.has_passed():
+    if tally.total("wrong") or 100 * tally.unanswered_share() > arguments.unanswered:
         sys.exit(
             f"to repeat a shop: python3 -m {__spec__.name} {arguments.binary} --requests {count} --examples --seed N"
         )

@@ -77,8 +77,8 @@ class Expectation:
             [it for it in period.windows(period.previous, grain) if not it.is_skipped] if period.previous else []
         )
         lines = []
-        for window in period.windows(period.span, grain):
-            previous = None if window.is_skipped else next(earlier, None)
+        for window in (it for it in period.windows(period.span, grain) if not it.is_skipped):
+            previous = next(earlier, None)
             value = self.place(window)
             compared = value if period.previous and window.end.instant <= period.now else None
             places = {"value": value, "compared": compared, "previous": self.place(previous)}
@@ -117,7 +117,7 @@ class Expectation:
             without_by = set().union(*known.values()) or {(None,) * are_apart}
             for number, line in enumerate(self.lines):
                 with_rows = set().union(*(known[place] for place in line.places.values()))
-                for group in with_rows if by or (line.window and line.window.is_skipped) else without_by:
+                for group in with_rows if by else without_by:
                     groups, currency = group[: len(by)], group[-1] if are_apart else None
                     empty = Row(line, groups, currency, [dict.fromkeys(FIELDS, NULL) for _ in measures])
                     row = rows.setdefault((number, groups, currency), empty)

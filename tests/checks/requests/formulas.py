@@ -115,6 +115,13 @@ def is_total(formula: Formula) -> bool:
     return is_total(formula.left) and isinstance(formula.right, Fraction)
 
 
+def adds_constant(formula: Formula) -> bool:
+    if not isinstance(formula, Operation):
+        return False
+    sides = formula.left, formula.right
+    return any(adds_constant(it) or (formula.sign in "+-" and isinstance(it, Fraction)) for it in sides)
+
+
 def evaluate(formula: Formula, of_part: Callable[[Part], Figure]) -> Figure:
     if not isinstance(formula, Operation):
         return of_part(formula) if isinstance(formula, Part) else Figure(formula)

@@ -50,7 +50,7 @@ class Window:
 
     @property
     def is_skipped(self) -> bool:
-        """By this zone's clocks. A row that goes by its own may still be in it."""
+        """By this zone's clocks."""
         return self.start.instant == self.end.instant
 
 

@@ -69,7 +69,7 @@ class LimitedToken:
         """The status and the response, in which NAME stands for `echo`."""
         status, answer = self.cluster.call(call.path, call.body, self.token)
         text = json.dumps(lasting(answer), default=str)
-        text = re.sub(rf"\b{re.escape(echo)}\b", "NAME", text) if echo else text
+        text = re.sub(rf'\b{re.escape(echo)}\b(?!":)', "NAME", text) if echo else text
         same("a secret in a response", SECRET in text, False, f"for {call}: {text[:600]}")
         return status, text
 
@@ -159,8 +159,9 @@ class LimitedToken:
             self.send(Call(path))
         offered = json.loads(self.send(Call("measures"))[1])["measures"]
         found = {it["name"]: {column["name"] for column in it["columns"]} for it in offered}
-        derived = {it.name for it in self.over_metric if it.definition}
-        same("the list of measures", set(found) - derived, {it.name for it in self.listed + self.of_metric})
+        others = {name for name in found if not name.startswith(f"{self.metric}.")}
+        derived = {it.name for it in self.over_metric}
+        same("the list of measures", others - derived, {it.name for it in self.listed})
         for measure in self.listed + self.of_metric:
             # Rows that are apart by currency show it anyway.
             more = found[measure.name] - {*self.allowed_columns(measure), *self.columns, "currency"}

@@ -13,6 +13,7 @@ from tests.checks.harness import Json
 from tests.checks.requests.cluster import Cluster, section
 from tests.checks.requests.definitions import Measure
 from tests.checks.requests.expected import FIELDS
+from tests.checks.requests.formulas import adds_constant
 from tests.checks.requests.periods import DAY, Days, add_months, span_of
 from tests.checks.requests.questions import Question, Questions
 from tests.checks.requests.reference import conditions
@@ -203,6 +204,10 @@ class Twins:
                 ((row[0], tuple(row[1 : 1 + len(by)]), currency and row[currency], "value"), row[1 + len(groups)])
                 for row in found["rows"]
             ]
+            if len(items) == len(groups) + 3 and adds_constant(measure.formula):
+                # SQL computes `x + 1` also in a row that only the other measure has. A request has no value there.
+                known = {key_of(row) for row in answer["rows"] if row["values"][0]["value"] is not None}
+                cells = [(key, value) for key, value in cells if key[:-1] in known]
             try:
                 same_figures("by SQL", rounded(figures_of(cells)), rounded(figures_in(answer["rows"], 0, ("value",))))
             except WrongError as error:

@@ -10,7 +10,6 @@ from tests.checks.requests.expected import FIELDS, Expectation, Row
 from tests.checks.requests.formulas import Figure
 
 DEFAULT_LIMIT = 1000
-MOST_UNANSWERED = 0.02
 MOST_EXAMPLES = 3
 # An answer has at most twelve digits after the point.
 LAST_DIGIT = Fraction(1, 10**12)
@@ -142,15 +141,12 @@ class Tally:
         """Of the requests whose truth is known."""
         return self.total("doubted", "refused") / max(1, self.total("equal", "doubted", "refused"))
 
-    def has_passed(self) -> bool:
-        return not self.total("wrong") and self.unanswered_share() <= MOST_UNANSWERED
-
     def summary(self) -> str:
         lines = []
         for verdict in "equal", "unknown", "doubted", "refused", "wrong":
             lines.append(f"{self.total(verdict):6} {verdict}")
             causes = [(count, cause) for (of, cause), count in self.verdicts.most_common() if of == verdict and cause]
             lines += [f"{count:12} {cause}" for count, cause in causes]
-        lines.append(f"doubted or refused: {self.unanswered_share():.2%}, of at most {MOST_UNANSWERED:.0%}")
+        lines.append(f"doubted or refused: {self.unanswered_share():.2%}")
         lines.append("also compared: " + ", ".join(f"{count} {what}" for what, count in sorted(self.checks.items())))
         return "\n".join(lines)

@@ -109,7 +109,7 @@ impl ReportRun<'_> {
         let all = request.measure.counted_rows();
         let counted = &all[request.source];
         let source = counted.source();
-        let columns = rows::all_columns(source);
+        let columns = rows::all_columns(source, self.caller.only.as_ref().is_some_and(|only| only.keys().len() == 1));
         let limit = request.places.len();
         let list = RowList { source, columns: &columns, offset: request.places.start, limit, catalog: self.catalog };
         let select = list.counted(counted, &request.scope, request.times.clone());

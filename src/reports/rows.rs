@@ -33,8 +33,13 @@ pub struct RowList<'a> {
     pub catalog: &'a Catalog,
 }
 
-pub fn all_columns(source: &MeasureSource) -> Vec<String> {
-    source.schema.fields().iter().map(|field| field.name().clone()).filter(|name| !is_hidden_field(name)).collect()
+/// The time and the amounts come first, for narrow screens. `has_one_key`: the owner would be the same in all rows.
+pub fn all_columns(source: &MeasureSource, has_one_key: bool) -> Vec<String> {
+    let names = source.schema.fields().iter().map(|field| field.name());
+    let is_shown = |name: &String| !(is_hidden_field(name) || has_one_key && source.owner.as_ref() == Some(name));
+    let mut shown: Vec<_> = names.zip(&source.columns).filter(|(name, _)| is_shown(name)).collect();
+    shown.sort_by_key(|(name, kind)| (source.time.as_ref() != Some(name), !kind.is_money()));
+    shown.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
 impl RowList<'_> {

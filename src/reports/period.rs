@@ -175,7 +175,7 @@ impl Period {
     }
 
     /// Around the hours that the cluster's clocks skip and the measure's may not. Queries have no window for those, so their rows
-    /// are in a neighbour. That matters only where a day is divided.
+    /// are in a neighbour. That matters only where a day is divided. Nor have they one for the half hour that some clocks change by.
     pub fn unclear_hours(&self, measure: &Measure, is_by_window: bool) -> Vec<Range<i64>> {
         let has_own_clocks = measure.sources().iter().any(|source| source.clocks == SourceClocks::Own);
         let has_other_clocks = self.zone.is_some() || has_own_clocks && !self.has_zone;
@@ -186,7 +186,10 @@ impl Period {
             }
         };
         let skips = self.calendar.skips(WindowKind::Hour).take_while(|_| has_other_clocks);
-        skips.filter(is_divided).map(|at_us| at_us - HOUR_US..at_us + HOUR_US).collect()
+        let has_others_hours = is_by_window && self.grain == WindowKind::Hour && self.zone.is_some();
+        let starts = [BEFORE, AFTER].into_iter().filter(|_| has_others_hours).flat_map(|span| self.window_starts(span));
+        let parts_of_hours = starts.filter(|at_us| self.calendar.local_of(*at_us) % HOUR_US != 0);
+        skips.filter(is_divided).chain(parts_of_hours).map(|at_us| at_us - 2 * HOUR_US..at_us + HOUR_US).collect()
     }
 
     pub fn windows(&self, span: usize) -> Vec<Range<i64>> {

@@ -9,6 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::DataType;
 use hashbrown::HashMap;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::collation::Collation;
 use holdfast_model::measure::MeasureFormat;
 use holdfast_model::money::currency_digits;
 use holdfast_rpc::caller::Caller;
@@ -20,7 +21,7 @@ use crate::names::column_label;
 use crate::period::{AFTER, BEFORE};
 use crate::queries::TileAnswer;
 use crate::request::RequestScope;
-use crate::values::{amount, decimal_text, text_of, too_large};
+use crate::values::{GroupValue, amount, decimal_text, text_of, too_large};
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
 use holdfast_query::measures::formula::{Arithmetic, Formula};
@@ -128,8 +129,8 @@ impl WhyQuery<'_> {
     }
 
     /// The currency, and the answer's rows that have it.
-    fn chosen_rows(&self, rows: &RecordBatch) -> Result<(Option<String>, Vec<usize>), WhyError> {
-        let of_row = |row: usize| text_of(rows.column(self.columns.len()), row);
+    fn chosen_rows(&self, rows: &RecordBatch, collation: Collation) -> Result<(Option<String>, Vec<usize>), WhyError> {
+        let of_row = |row: usize| GroupValue::of(rows, self.columns.len(), row, collation);
         if self.measure.apart_by().is_none() {
             let own = self.measure.sole_currency();
             return match self.currency.is_none_or(|asked| Some(asked) == own.as_deref()) {
@@ -137,19 +138,26 @@ impl WhyQuery<'_> {
                 false => Err(WhyError::Parameter("the measure is not in that currency; leave out `currency`".into())),
             };
         }
-        let mut all: BTreeSet<_> = (0..rows.num_rows()).map(of_row).collect();
-        let asked =
-            self.currency.map(|code| Some(code.to_owned()).filter(|_| !code.is_empty() || !all.contains(&None)));
-        if asked.as_ref().map_or(all.len() > 1, |asked| !all.is_empty() && !all.contains(asked)) {
-            let known: Vec<_> = all.into_iter().flatten().take(MOST_COLUMNS).collect();
-            return Err(WhyError::Parameter(format!(
-                "say by `currency` which of those in these spans is meant, such as {}",
-                known.join(", ")
-            )));
+        let all: BTreeSet<_> = (0..rows.num_rows()).map(of_row).collect();
+        let is_asked = |own: &&Option<GroupValue>| match (self.currency, own) {
+            (None, _) => all.len() == 1,
+            (Some(code), Some(own)) => collation.compare(code, &own.text).is_eq(),
+            (Some(code), None) => code.is_empty(),
+        };
+        match all.iter().find(is_asked) {
+            Some(own) => {
+                let chosen = (0..rows.num_rows()).filter(|row| of_row(*row) == *own).collect();
+                Ok((own.as_ref().map(|it| it.text.clone()), chosen))
+            }
+            None if all.is_empty() => Ok((self.currency.map(str::to_owned), Vec::new())),
+            None => {
+                let known: Vec<_> = all.iter().flatten().take(MOST_COLUMNS).map(|it| it.text.as_str()).collect();
+                Err(WhyError::Parameter(format!(
+                    "say by `currency` which of those in these spans is meant, such as {}",
+                    known.join(", ")
+                )))
+            }
         }
-        let currency = asked.unwrap_or_else(|| all.pop_first().flatten());
-        let chosen = (0..rows.num_rows()).filter(|row| of_row(*row) == currency).collect();
-        Ok((currency, chosen))
     }
 
     fn cells(&self, rows: &RecordBatch, chosen: &[usize]) -> Result<(Vec<Cell>, Vec<ColumnValues>), WhyError> {
@@ -194,7 +202,7 @@ impl WhyQuery<'_> {
         catalog: &Catalog,
         language: &str,
     ) -> Result<ExplanationDocument, WhyError> {
-        let (currency, chosen) = self.chosen_rows(&answer.rows)?;
+        let (currency, chosen) = self.chosen_rows(&answer.rows, catalog.collation())?;
         let (cells, values) = self.cells(&answer.rows, &chosen)?;
         let mut measure = MeasureDocument::of(self.measure, language, true);
         let shown = *measure.digits.get_or_insert_with(|| currency_digits(currency.as_deref().unwrap_or_default()));

@@ -14,7 +14,6 @@ use holdfast_model::window::DAY_US;
 
 use super::archiving_rule::{CLOCK_SLACK_US, identities, traces};
 use super::inserted_rows::{InsertedRow, KeyAtTime};
-use super::range_sums::row_bytes;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// A local day ends so long after that in UTC, at most.
@@ -65,7 +64,6 @@ impl OldInserts {
     fn among(table: &Table, rows: &RecordBatch, until_us: Option<i64>) -> Result<Self, ArrowError> {
         let times = row_times(rows.column(table.time));
         let weights = weights(rows).unwrap_or_default();
-        let lasting_keys = row_bytes(rows, lasting_key(table).into_iter())?;
         let identities = identities(table, rows)?;
         let traces = traces(table, rows)?;
         let key = |row: usize| Some(KeyAtTime { identity: identities[row], time: times[row]? });
@@ -73,8 +71,8 @@ impl OldInserts {
         let changed = (0..rows.num_rows()).filter(|row| weights[*row] == -1 && may_be_old(*row));
         let mut found = Self { changed: changed.filter_map(key).collect(), ..Self::default() };
         for AddedRow { row, replaced } in added_rows(table, rows).into_iter().filter(|added| may_be_old(added.row)) {
-            // `replace into` can bring an archived row back as an update of another one.
-            if !replaced.is_some_and(|old| may_be_old(old) && lasting_keys.row(old) == lasting_keys.row(row)) {
+            // An update can give a row an archived one's merchant, key and time; so can `replace into`.
+            if replaced.is_none_or(|old| key(old) != key(row)) {
                 found.doubted_before = until_us.and_then(|it| archived_before(table, it));
             }
             let Some(key) = key(row).filter(|_| replaced.is_none()) else { continue };
@@ -88,13 +86,6 @@ impl OldInserts {
         }
         Ok(found)
     }
-}
-
-/// The columns of the key that an update leaves alone. It may change a row's time and its owner.
-fn lasting_key(table: &Table) -> Vec<usize> {
-    let mut ids = table.key.clone();
-    ids.retain(|at| *at != table.time && *at != table.partition_by);
-    if ids.is_empty() { table.key.clone() } else { ids }
 }
 
 struct AddedRow {

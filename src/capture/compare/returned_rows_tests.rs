@@ -149,6 +149,20 @@ fn i2_a_row_that_returns_leaves_other_merchants_equal_rows_and_one_that_may_be_e
 }
 
 #[test]
+fn i1_an_update_that_may_give_an_old_row_the_place_of_an_archived_one_is_in_doubt_at_once() {
+    let table = Story::new(&[], &[]).table;
+    let is_doubted = |new: Order| {
+        let rows = batch(&table, &[((3, 1, 10, 5), -1), (new, 1)]);
+        let cut = [at_position(&table, (PARTITION, &rows), Position(1)).expect("rows")];
+        OldInserts::of(&table, &cut, Some(NOW_US)).doubted_before.is_some()
+    };
+    assert_eq!(
+        [(2, 1, 10, 5), (3, 1, 11, 5), (3, 1, 10, 6), (2, 1, YOUNG, 5)].map(is_doubted),
+        [true, true, false, false]
+    );
+}
+
+#[test]
 fn i2_a_row_that_was_not_surely_old_when_it_came_replaces_no_archived_one() {
     let archived = [(1, 1, 10, 5)];
     let young = (1, 1, YOUNG, 8);

@@ -313,8 +313,9 @@ pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, Query
 }
 
 /// A view with an owner decides whose rows are whose. No setting may make its joins and groups mix those of 'acme' and 'ACME'.
+/// One that adds exchange rates compares only currencies, which queries group by their collation.
 fn collation_within(view: &View, outside: Collation) -> Collation {
-    if view.owner.is_some() { Collation::Bytes } else { outside }
+    if view.owner.is_some() && view.converts.is_none() { Collation::Bytes } else { outside }
 }
 
 /// Which of a view's columns says whose its rows are.

@@ -74,11 +74,21 @@ tiles = [
     { rows = "visits", columns = ["id"], limit = 2 },
 ]
 """
+RATES = """
+[[table]]
+name = "rates"
+key = ["currency", "day"]
+columns = { currency = "text", day = "date", rate = "decimal(12,6)" }
+
+[money]
+currency = "USD"
+rates = "rates"
+"""
 ORDERS = [
     "id,seller,buyer,status,currency,cents,at,shipped_at",
     "1,1,ann,paid,EUR,1000,2024-03-30T10:00:00Z,",
     "2,1,ann,paid,EUR,250,2024-03-31T06:30:00Z,2024-03-31T12:00:00Z",
-    "3,1,ANN,PAID,EUR,500,2024-03-31T10:00:00Z,2024-04-05T10:00:00Z",
+    "3,1,ANN,PAID,eur,500,2024-03-31T10:00:00Z,2024-04-05T10:00:00Z",
     "4,1,=1+1,VOID,JPY,700,2024-03-31T10:30:00Z,",
     "5,1,cy,void,EUR,900,2024-03-31T11:00:00Z,2024-03-31T12:00:00Z",
 ]
@@ -114,6 +124,9 @@ def check_metrics_rows(server: Server) -> None:
         expect(f"the metric in {zone}", (values(answer), answer["quality"]["exact"]), ([["3", "1", "3"]], True))
     hours = ask(server, "sold.n", grain="hour", timezone="America/New_York")
     expect("beside a skipped hour", [it["kind"] for it in hours["quality"]["doubts"]], ["clocks"])
+    days = {"from": "2024-04-07", "to": "2024-04-07"}
+    hours = ask(server, "unshipped", grain="hour", timezone="Australia/Lord_Howe", **days)
+    expect("beside half an hour", hours["quality"]["exact"], False)
     expect("the cluster's own hours", ask(server, "sold.n", grain="hour")["quality"]["exact"], True)
 
 
@@ -155,13 +168,24 @@ def check_files(server: Server) -> None:
     expect("the command", (done.stdout.split()[-1], done.stderr.strip()), ("2", "1 of 2 rows; raise --limit"))
 
 
+def check_spellings(server: Server) -> None:
+    """`eur` is `EUR`, also for its causes and its rate."""
+    why = document(server.request("GET", "/api/v1/why?measure=sold.sales&from=2024-03-31&to=2024-03-31&currency=EUR"))
+    expect("the explained figure", why["after"], "7.50")
+    server.config.write_text(CONFIG.replace("[money]", RATES))
+    server.command("definitions", "apply", "--config", server.config)
+    server.exact("select count(*) from rates", 0.1)
+    send(server, "rates", "currency,day,rate", "EUR,2024-03-29,2", "eur,2024-03-31,4", "JPY,2024-03-31,0.01")
+    expect("converted", values(ask(server, "sold.sales")), [["37"]])
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
         server.start()
         send(server, "orders", *ORDERS)
         send(server, "visits", "id,seller,buyer,at", *(f"{it},1,Ann,2024-03-31T09:00:00Z" for it in range(40)))
         server.exact("select count(*) from sold_day", 0.1)
-        for check in check_metrics_rows, check_rows, check_tiles, check_files:
+        for check in check_metrics_rows, check_rows, check_tiles, check_files, check_spellings:
             check(server)
 
 

@@ -25,7 +25,7 @@ use holdfast_tiers::hot::memory::MemoryHot;
 use super::*;
 
 const SHOP: &str = r#"
-table = [{ name = "sales", partition_by = "seller", time = "at", columns = { seller = "int", kind = "text", at = "timestamp" } }]
+table = [{ name = "sales", key = ["id"], partition_by = "seller", time = "at", columns = { id = "int", seller = "int", kind = "text", at = "timestamp" } }]
 metric = [{ name = "sold", table = "sales", group_by = ["kind"], select = ["count(*) as n"], windows = ["day"] }]
 "#;
 

@@ -101,7 +101,8 @@ class Definitions:
         currencies = {
             it.currency or (self.shop.money.has_rates and self.shop.money.currency) for it in parts if it.is_money
         }
-        lacks_currency = is_apart and any("currency" not in it.source.columns for it in parts)
+        columns = [(it.is_stored and it.source.groups) or it.source.columns for it in parts]
+        lacks_currency = is_apart and any("currency" not in own for own in columns)
         # The manual refuses these definitions.
         if len(currencies) <= 1 and not lacks_currency and len(parts) <= MOST_PARTS:
             self.measures.append(Measure(name, formula, definition, is_apart))

@@ -70,7 +70,8 @@ fn every_command_gives_one_line_with_its_token_address_and_outcome_at_any_log_le
     let mut expected = Vec::new();
     for (method, path) in routes(&running).into_iter().filter(|(_, path)| path != "/api/v1/events") {
         let status = send(&running, ADMIN, &method, &path, "").status;
-        let is_command = method != "GET" && path != "/api/v1/query" && !path.starts_with("/api/v1/ingest/");
+        let is_query = ["/api/v1/query", "/api/v1/measures", "/api/v1/measures/rows"].contains(&path.as_str());
+        let is_command = method != "GET" && !is_query && !path.starts_with("/api/v1/ingest/");
         if is_command || path == "/api/v1/backup" {
             let outcome = if status == 200 { "done".to_owned() } else { format!("failed: {status}") };
             expected.push(format!(r#"change who="ann" address=192.0.2.7 action="{method} {path}"|outcome="{outcome}"#));

@@ -146,7 +146,9 @@ def main() -> None:
             expect("the zone", board["timezone"], ZONES[seller])
             own = [order for order in orders if order.seller == seller]
             check_board(f"{span} against {compare} in {ZONES[seller]}", board, own)
-        expect("the cluster's days", kinds(board_of(server, "mixed", key=1, timezone=ZONES[1])), [[], ["clocks"], []])
+        mixed = board_of(server, "mixed", key=1, timezone=ZONES[1])
+        expect("a metric with the cluster's days", kinds(mixed), [[], [], []])
+        expect("its figure by the seller's days", mixed["tiles"][1]["sets"], mixed["tiles"][0]["sets"])
         expect("no zone", kinds(board_of(server, "mixed", key=1)), [[], [], ["clocks"]])
 
 

@@ -61,9 +61,11 @@ fn i3_an_archived_row_that_is_inserted_again_puts_the_old_days_in_doubt_and_then
     let Some(shop) = CapturedShop::start(Kind::MariaDb, SLOWLY, archiving) else { return };
     shop.database.sql(
         "use shop; create table archive select * from orders where id >= 990; delete from orders where id >= 990; \
-         update orders set shop = shop + 1 where id = 800; insert into orders values (5000, 1, 5, 0, now())",
+         update orders set amount = amount + 2 * id - 1601 where id in (800, 801); insert into orders values (5000, 1, 5, 0, now())",
     );
-    assert_eq!(doubts(&shop, TOTAL), [""; 0], "neither a purge nor an update of an old row is suspected");
+    assert_eq!(doubts(&shop, TOTAL), [""; 0], "neither a purge nor an update of an old row's values is suspected");
+    shop.database.sql("update shop.orders set shop = shop + 1 where id = 800");
+    assert_eq!(doubts(&shop, TOTAL), ["old-row-inserted"], "that shop may have an archived row with its key and time");
     shop.database.sql(
         "use shop; update archive set at = at - interval 5 day where id = 996; update archive set shop = shop + 1 where id = 997; \
          insert into orders values (996, 1, 5, 0, now()); delete from orders where id = 996; \

@@ -132,7 +132,9 @@ class LimitedToken:
             Call("query", {"sql": "select measure(NAME) from measures_day"}),
         ]
         by_dashboard = [Call("dashboards/NAME"), Call("measures/rows", {"dashboard": "NAME", "measure": first})]
-        columns = [it for it in measure.columns if it not in [*self.allowed_columns(measure), *self.columns]]
+        # A metric's default dashboard shows the currencies of its amounts.
+        allowed = [*self.allowed_columns(measure), *self.columns, *["currency"] * (measure in self.of_metric)]
+        columns = [it for it in measure.columns if it not in allowed]
         unshown = [it for it in self.on_dashboard.columns if it not in self.twins.columns[self.on_dashboard.name]]
         measures = [SECRET_MEASURE, f"{SECRET_METRIC}.total", self.on_dashboard.name, dice.choice(self.unlisted).name]
         other = dice.choice([it for it in self.twins.shown if it != self.on_dashboard])

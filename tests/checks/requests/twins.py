@@ -78,7 +78,8 @@ class Twins:
         self.columns = {it.name: dice.sample(it.groups, min(2, len(it.groups))) for it in self.shown}
 
     def dashboard_of(self, measure: Measure) -> str:
-        return f"of_{measure.name.replace('.', '_')}"
+        """Unlike all others, so that no error suggests it for another."""
+        return measure.name.rpartition(".")[2][::-1]
 
     def dashboards(self) -> str:
         """One for each shown measure. Its last tile is there to disturb the others."""

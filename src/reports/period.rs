@@ -174,8 +174,8 @@ impl Period {
         }
     }
 
-    /// Around the hours that the cluster's clocks skip and the measure's may not. Queries have no window for those, so their rows
-    /// are in a neighbour. That matters only where a day is divided. Nor have they one for the half hour that some clocks change by.
+    /// The times whose rows may be in the wrong hour. Queries have no window for an hour that only the cluster's clocks skip, nor for
+    /// a clock change of half an hour. Whole days are not affected.
     pub fn unclear_hours(&self, measure: &Measure, is_by_window: bool) -> Vec<Range<i64>> {
         let has_own_clocks = measure.sources().iter().any(|source| source.clocks == SourceClocks::Own);
         let has_other_clocks = self.zone.is_some() || has_own_clocks && !self.has_zone;

@@ -1,6 +1,6 @@
 //! Notices an inserted row that is old enough to have been archived. holdfast may count it already. Pure.
 //!
-//! Invariant: while the time is known, only a cut with such old rows is looked at row by row. Updates and moves are no inserts.
+//! Invariant: while the time is known, only a cut with such old rows is looked at row by row. An update may raise the doubt, but is no insert.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::concat_batches;

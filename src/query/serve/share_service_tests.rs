@@ -51,14 +51,17 @@ async fn what_is_costly_in_any_part_of_a_query_is_not_computed_on_the_worker() {
             format!("select gmv from gmv_hour where merchant_id = if({costly}, 42, 41)"),
             format!("select {costly}, misspelt from gmv_hour"),
         ] {
-            // No thread starts meanwhile, so only the worker could answer.
-            let no_thread = share(&world, 1).quick_turn().await;
+            // A thread needs a turn of either kind. With both taken, only the worker could answer.
+            let other = share(&world, 1);
+            let quick_turn = other.quick_turn().await;
+            other.take_turn().await;
             let mut query = pin!(ask(&world, 1, &sql));
             for _ in 0..10 {
                 assert!(poll!(&mut query).is_pending(), "{sql:.200}");
                 tokio::task::yield_now().await;
             }
-            drop(no_thread);
+            drop(quick_turn);
+            drop(other);
             assert_eq!(query.await.is_err(), sql.contains("misspelt"), "{sql:.200}");
         }
     }

@@ -1,6 +1,6 @@
 //! One measure's values in an answer, by group, span and window. Pure.
 //!
-//! Invariant: a window without rows is zero only if nothing may be missing from it. No change can be computed from a value in doubt.
+//! Invariant: a window without rows has a value only if nothing may be missing from it. No change can be computed from a value in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::period::{AFTER, BEFORE, Period, WHOLE};
 use crate::queries::TileAnswer;
 use crate::request::MeasureRequest;
 use crate::tile_quality::{DoubtKind, TileQuality};
-use crate::values::{GroupValue, whole_number};
+use crate::values::{GroupValue, amount, whole_number};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupKey {
@@ -56,6 +56,8 @@ pub struct Figures {
     starts: [Vec<i64>; 2],
     /// Only for slots with rows. `None`: it lacks a rate, or is no number.
     found: BTreeMap<GroupKey, BTreeMap<Slot, Option<i128>>>,
+    /// For the other slots. A sum of no sales is zero; their average is nothing.
+    without_rows: Option<i128>,
 }
 
 pub fn key_of(own: &MeasureRows, row: usize, collation: Collation) -> GroupKey {
@@ -82,6 +84,7 @@ impl Figures {
             period: period.clone(),
             starts,
             found: BTreeMap::new(),
+            without_rows: measure.formula.without_rows().and_then(|value| amount(&value, 0).ok()?),
         };
         for hours in period.unclear_hours(measure, request.is_by_window) {
             all.quality.add(DoubtKind::Clocks, hours);
@@ -139,8 +142,7 @@ impl Figures {
         match self.found.get(key).and_then(|slots| slots.get(&slot)) {
             _ if !self.period.knows(&self.measure, &times) => None,
             Some(value) => *value,
-            // A sum of no sales is zero; their average is nothing.
-            None => (self.measure.formula.is_linear() && !is_future && !self.quality.may_lack(&times)).then_some(0),
+            None => self.without_rows.filter(|_| !is_future && !self.quality.may_lack(&times)),
         }
     }
 

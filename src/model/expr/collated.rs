@@ -147,6 +147,19 @@ impl Expr {
         named_in(vec![&self.root], schema).pop()
     }
 
+    /// Of a comparison: the one by which it compares its operands.
+    pub fn compared_collation(&self) -> Collation {
+        let mut rest = vec![&*self.root];
+        while let Some(part) = rest.pop() {
+            match chosen_for(part) {
+                Some(collation) => return collation,
+                None if part.data_type == DataType::Boolean => rest.extend(part.node.children()),
+                None => {}
+            }
+        }
+        Collation::Bytes
+    }
+
     /// As `as_column`, with or without `collate`.
     pub fn as_collated_column(&self) -> Option<usize> {
         let inner = if let ExprNode::Collate(_, of) = &self.root.node { &**of } else { &*self.root };

@@ -44,7 +44,8 @@ impl fmt::Display for Ambiguity {
             Self::Repeated(value) => write!(
                 out,
                 "'{value}' may count several times, as an order's amount does for each of its items. Take it `from` its \
-                 own table; or join the other tables by their whole `key`, or group them by what they are joined on"
+                 own table; or join the other tables by their whole `key`, or group them by what they are joined on. \
+                 Under a collation, a key may have several spellings: join by `collate \"binary\"`"
             ),
         }
     }

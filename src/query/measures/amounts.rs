@@ -29,7 +29,7 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
         ast::Expr::BinaryOp { left, op: op @ (Multiply | Divide), right } => {
             match (kind(left, kind_of)?, op, kind(right, kind_of)?) {
                 // It may be a share of the cents, or meant to be in whole units.
-                (MinorAmount, Divide, Plain) if is_hundred(right) => None,
+                (MinorAmount, _, Plain) | (Plain, Multiply, MinorAmount) if may_make_whole_units(expr) => None,
                 (left, _, Plain) => Some(left),
                 (Amount, Divide, Amount) | (MinorAmount, Divide, MinorAmount) => Some(Plain),
                 (_, Divide, _) | (Amount | MinorAmount, _, Amount | MinorAmount) => None,
@@ -53,9 +53,28 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
     }
 }
 
-fn is_hundred(expr: &ast::Expr) -> bool {
-    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) = expr else { return false };
-    digits.parse() == Ok(100.0)
+/// Is it a quotient or a product that divides as one does to get from minor to whole units?
+pub fn may_make_whole_units(expr: &ast::Expr) -> bool {
+    match expr {
+        ast::Expr::BinaryOp { op: BinaryOperator::Divide, right, .. } => has_factor(right, [100.0, 1000.0]),
+        ast::Expr::BinaryOp { op: BinaryOperator::Multiply, .. } => has_factor(expr, [0.01, 0.001]),
+        _ => false,
+    }
+}
+
+fn has_factor(expr: &ast::Expr, among: [f64; 2]) -> bool {
+    match expr {
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+            digits.parse().is_ok_and(|number| among.contains(&number))
+        }
+        ast::Expr::Nested(inner) | ast::Expr::UnaryOp { expr: inner, .. } | ast::Expr::Cast { expr: inner, .. } => {
+            has_factor(inner, among)
+        }
+        ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply, right } => {
+            has_factor(left, among) || has_factor(right, among)
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -82,6 +101,9 @@ mod tests {
             ("if(price > 100, 1, 0)", Some(Plain)),
             ("quantity * cents * maybe", Some(MinorAmount)),
             ("cents / 100.0", None),
+            ("cents / (quantity * 1000)", None),
+            ("0.01 * quantity * cents", None),
+            ("cents * (percent / 100) * 0.03", Some(MinorAmount)),
             ("cents + fee", None),
             ("price * fee", None),
             ("price / maybe", None),

@@ -228,7 +228,14 @@ impl<'a> Definer<'a> {
                 if differ && matches!(operator, Arithmetic::Add | Arithmetic::Subtract) {
                     return Err(format!("only one side of '{ast}' is money; [money] amounts says which columns are"));
                 }
-                left.binary(operator, right)
+                let formula = left.binary(operator, right);
+                if self.may_divide_twice(ast, &formula) {
+                    return Err(format!(
+                        "a measure is in whole units already, and '{ast}' would divide it again. Leave that out; or, for \
+                         a share, give the amount a measure of its own, and multiply that"
+                    ));
+                }
+                formula
             }
             ast::Expr::Function(call) => self.call(call, scope)?,
             other => self.named(&name_of(other).ok_or_else(|| format!("'{other}' is not supported; {FORM}"))?)?,
@@ -237,6 +244,16 @@ impl<'a> Definer<'a> {
             return Err(format!("with the measures that it names, it has more than {MOST_TERMS} terms"));
         }
         Ok(formula)
+    }
+
+    /// Only a defined measure is plainly in whole units. Its tiles show that.
+    fn may_divide_twice(&self, ast: &ast::Expr, formula: &Formula) -> bool {
+        let is_defined_amount =
+            |name: &String| self.found.get(name).is_some_and(|it| it.is_defined() && it.formula.power_of_money() > 0);
+        amounts::may_make_whole_units(ast)
+            && formula.power_of_money() > 0
+            && formula.parts().iter().any(|part| part.counts_minor_units)
+            && !names_in(ast).iter().any(is_defined_amount)
     }
 
     fn call(&self, call: &ast::Function, scope: Scope<'_>) -> Result<Formula, String> {
@@ -320,7 +337,8 @@ impl<'a> Definer<'a> {
         let money = amount.map(|amount| self.money(amount, source, scope.config)).transpose()?.flatten();
         let computed = call.collated.as_deref().unwrap_or(call);
         let mut value = computed.argument.clone().map_or_else(|| number(1), SqlExpr::from);
-        if money.as_ref().is_some_and(|it| it.is_in_minor_units) {
+        let counts_minor_units = money.as_ref().is_some_and(|it| it.is_in_minor_units);
+        if counts_minor_units {
             value = value.times(source.minor_unit(scope.config.currency.as_deref(), self.catalog)?);
         }
         let picks_a_value = call.is_percentile() || matches!(call.like(), Function::Min | Function::Max);
@@ -338,6 +356,7 @@ impl<'a> Definer<'a> {
                 sums_doubles: function == PartFunction::Sum && output == DataType::Float64,
                 function,
                 is_whole_number,
+                counts_minor_units: counts_minor_units && Option::is_some(&money),
                 money,
                 ambiguity: ambiguity.as_ref().or(scope.ambiguity).cloned(),
                 ..Part::tally(source.clone(), value.clone())
@@ -393,7 +412,8 @@ impl<'a> Definer<'a> {
         match kind {
             None if source.columns.contains(&ColumnKind::MinorAmount) => {
                 return Err(format!(
-                    "it is unclear whether '{argument}' is in minor units; leave out `/ 100`, or name a view's column for it in [money]"
+                    "it is unclear whether '{argument}' is in minor units. Leave out what divides by 100 or 1000, put a \
+                     share in parentheses as in `cents * (percent / 100)`, or name a view's column for it in [money]"
                 ));
             }
             None if has_currencies && config.currency.is_none() => {

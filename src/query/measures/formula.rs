@@ -4,11 +4,15 @@
 
 use std::sync::Arc;
 
+use arrow::array::ArrayRef;
+use arrow::datatypes::Schema;
+use holdfast_model::expr::{EvaluationContext, Expr, NameScope};
+use holdfast_model::window::Calendar;
 use sqlparser::ast::BinaryOperator;
 
 use super::levels::MeasureLevel;
 use super::part::{Part, PartFunction};
-use crate::sql::builder::{SqlExpr, number};
+use crate::sql::builder::{SqlExpr, null, number};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arithmetic {
@@ -78,14 +82,22 @@ impl Formula {
     /// Is it a weighted sum of sums and counts? Then it is zero without rows.
     pub fn is_linear(&self) -> bool {
         match self {
-            Self::Part(part) => {
-                matches!(part.function, PartFunction::Sum | PartFunction::Count | PartFunction::CountDistinct)
-            }
+            Self::Part(part) => part.function.is_zero_without_rows(),
             Self::Number(_) => false,
             Self::Binary(left, Arithmetic::Add | Arithmetic::Subtract, right) => left.is_linear() && right.is_linear(),
             Self::Binary(left, Arithmetic::Multiply, right) if left.is_constant() => right.is_linear(),
             Self::Binary(left, _, right) => left.is_linear() && right.is_constant(),
         }
+    }
+
+    /// Its one value where there are no rows, as a query computes it. `None`: it has none.
+    pub fn without_rows(&self) -> Option<ArrayRef> {
+        let zero = |part: &Arc<Part>| part.function.is_zero_without_rows().then(|| Self::Number("0".into())).ok_or(());
+        let constant = self.with_terms(&zero).ok()?.expression(&|_| null());
+        let no_columns = Schema::empty();
+        let scope = NameScope { is_query: true, ..NameScope::of_definition(&no_columns, "") };
+        let compiled = Expr::compile(&constant.into(), &scope).ok()?;
+        compiled.evaluate_constant(&EvaluationContext::new(&[], 0, &Calendar::utc())).ok()
     }
 
     pub fn has_distinct_count(&self) -> bool {

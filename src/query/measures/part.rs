@@ -21,6 +21,8 @@ pub struct Part {
     /// Its result is rounded to a decimal, which is what dashboards compute with.
     pub sums_doubles: bool,
     pub money: Option<PartMoney>,
+    /// Its source has minor units, of which `argument` makes whole ones.
+    pub counts_minor_units: bool,
     pub ambiguity: Option<Ambiguity>,
     /// Of a merchant's rows with one value of this, only the earliest count.
     pub first_by: Option<SqlExpr>,
@@ -61,6 +63,10 @@ pub struct Exchange {
 }
 
 impl PartFunction {
+    pub fn is_zero_without_rows(&self) -> bool {
+        matches!(self, Self::Sum | Self::Count | Self::CountDistinct)
+    }
+
     /// A sum of no rows is zero.
     pub fn over(&self, argument: SqlExpr, condition: Option<SqlExpr>) -> SqlExpr {
         match self {
@@ -88,6 +94,7 @@ impl Part {
             is_whole_number: true,
             sums_doubles: false,
             money: None,
+            counts_minor_units: false,
             ambiguity: None,
             first_by: None,
             level: None,

@@ -124,6 +124,34 @@ fn a_definition_that_would_give_a_wrong_number_is_refused_at_its_key() {
 }
 
 #[test]
+fn a_measure_that_may_make_whole_units_a_second_time_is_refused() {
+    let define = |value: &str| {
+        format!("[money]\nminor_units = ['price']\n[measure]\nm = {{ from = 'sales', value = '{value}' }}")
+    };
+    for value in ["sum(price) / 100", "0.01 * sold.price", "avg(price) / 1000.0", "sum(price) / (100 * count(*))"] {
+        let mistake = catalog(&define(value)).expect_err(value);
+        assert!(mistake.reason.contains("in whole units already"), "{value}: {mistake:?}");
+    }
+    for value in ["sum(price) * 0.03", "sum(price) / max(price) / 100", "count(*) / 100"] {
+        assert!(catalog(&define(value)).is_ok(), "{value}");
+    }
+}
+
+#[test]
+fn without_rows_a_measure_is_its_arithmetic_over_zeros() {
+    use arrow::util::display::array_value_to_string;
+    for (value, expected) in [("sold.n", "0"), ("2 * (sold.n + 50)", "100"), ("sold.n / sold.n", ""), ("sold.mean", "")]
+    {
+        let found = measure(&format!("[measure]\nm = {{ value = '{value}' }}"), "m").formula.without_rows();
+        assert_eq!(
+            found.map(|it| array_value_to_string(&it, 0).expect(value)).unwrap_or_default(),
+            expected,
+            "{value}"
+        );
+    }
+}
+
+#[test]
 fn a_metrics_measure_reads_its_rows_only_for_a_column_or_clocks_that_the_metric_lacks() {
     let price = measure("", "sold.price");
     let reads = |measure: Measure| measure.sources()[0].read_as().to_owned();

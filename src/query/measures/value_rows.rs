@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_model::aggregate_call::function_name;
+use holdfast_model::collation::Collation;
 use holdfast_model::expr::written_name;
 use sqlparser::ast::{BinaryOperator, Expr};
 
@@ -18,6 +19,8 @@ const MOST_TERMS: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ValueMark {
     Column(ColumnNumber),
+    /// A column's text, but not which of the spellings that this collation takes for equal.
+    Collated(ColumnNumber, Collation),
     /// Which row it is, of the table, grouping or union with this number.
     Row(usize),
 }

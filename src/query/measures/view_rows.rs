@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::DataType;
 use holdfast_model::aggregate_call::{Function, function_name};
+use holdfast_model::collation::Collation;
 use holdfast_model::expr::written_name;
 use holdfast_model::window::WindowKind;
-use sqlparser::ast::{BinaryOperator, Expr};
+use sqlparser::ast::{BinaryOperator, DataType as SqlType, Expr};
 
 use super::column_kinds::repeats_in;
 use super::value_rows::{RowMarks, ValueMark, ValueRole, ValueRows};
 use crate::relational::RelationalPlan;
 use crate::relational::columns::ColumnNumber;
 use crate::relational::plan::{
-    GroupBy, GroupCall, GroupFunction, PlanNode, PlanOperator, Recursion, SubqueryResult, TableScan, WindowBy,
-    WindowFunction,
+    GroupBy, GroupCall, GroupFunction, KeyCollations, PlanNode, PlanOperator, Recursion, SubqueryResult, TableScan,
+    WindowBy, WindowFunction,
 };
 use crate::relational::scalar::{Predicate, Scalar};
 use crate::relational::trees::columns_in;
@@ -35,6 +36,8 @@ pub struct ViewRows<'a> {
     values: BTreeMap<ColumnNumber, ValueRows>,
     /// As they are written.
     literals: BTreeMap<ColumnNumber, String>,
+    /// For a copy, the first column with its values.
+    originals: BTreeMap<ColumnNumber, ColumnNumber>,
     /// The rows of the `with` queries, then that of the result.
     roots: Vec<RowMarks>,
     numbered_rows: usize,
@@ -60,6 +63,7 @@ impl<'a> ViewRows<'a> {
             dependencies: Vec::new(),
             values: BTreeMap::new(),
             literals: BTreeMap::new(),
+            originals: BTreeMap::new(),
             roots: Vec::new(),
             numbered_rows: 0,
             reaches: Vec::new(),
@@ -130,6 +134,25 @@ impl<'a> ViewRows<'a> {
         self.depend(marks([&column]), marks([&original]));
         self.depend(marks([&original]), marks([&column]));
         self.values.insert(column, self.value(original));
+        self.originals.insert(column, self.original(original));
+    }
+
+    fn original(&self, column: ColumnNumber) -> ColumnNumber {
+        self.originals.get(&column).copied().unwrap_or(column)
+    }
+
+    /// What is known of a column that is compared by this collation. A table's key is unique only by its bytes.
+    fn compared(&mut self, column: ColumnNumber, collation: Collation) -> ValueMark {
+        if collation.is_bytes() || *self.type_of(column) != DataType::Utf8 {
+            return ValueMark::Column(column);
+        }
+        let mark = ValueMark::Collated(self.original(column), collation);
+        self.depend(marks([&column]), [mark].into());
+        mark
+    }
+
+    fn compared_keys(&mut self, keys: &[ColumnNumber], collations: &KeyCollations) -> RowMarks {
+        keys.iter().map(|key| self.compared(*key, collations.get(key).copied().unwrap_or_default())).collect()
     }
 
     /// Gives what tells the node's rows apart.
@@ -211,9 +234,12 @@ impl<'a> ViewRows<'a> {
     }
 
     fn restrict(&mut self, conditions: &[Predicate]) {
-        let conditions_in_force = conditions.iter().filter(|it| !it.is_hint);
-        let fixed: Vec<_> = conditions_in_force.filter_map(|it| self.told_by(fixed_by(&it.scalar.ast)?)).collect();
-        self.depend(RowMarks::new(), marks(&fixed));
+        for Predicate { scalar, .. } in conditions.iter().filter(|it| !it.is_hint) {
+            if let Some(column) = fixed_by(&scalar.ast).and_then(|fixed| self.told_by(fixed)) {
+                let known = self.compared(column, scalar.expr.compared_collation());
+                self.depend(RowMarks::new(), [known].into());
+            }
+        }
         self.equate(conditions);
     }
 
@@ -224,11 +250,16 @@ impl<'a> ViewRows<'a> {
             else {
                 continue;
             };
+            let collation = condition.scalar.expr.compared_collation();
             for [side, other] in [[left, right], [right, left]] {
                 let inputs = columns_in(&mut (**other).clone());
-                if let Some(column) = self.told_by(side).filter(|_| !inputs.is_empty()) {
-                    self.depend(marks(&inputs), marks([&column]));
-                }
+                let Some(column) = self.told_by(side).filter(|_| !inputs.is_empty()) else { continue };
+                let from = match self.told_by(other) {
+                    Some(other) => [self.compared(other, collation)].into(),
+                    None => marks(&inputs),
+                };
+                let to = self.compared(column, collation);
+                self.depend(from, [to].into());
             }
         }
     }
@@ -243,11 +274,19 @@ impl<'a> ViewRows<'a> {
         if !is_cast {
             return ColumnNumber::of(&expr);
         }
+        let stays_text = match &expr {
+            Expr::Cast { data_type, .. } => matches!(data_type, SqlType::Text | SqlType::Varchar(None)),
+            other => matches!(other, Expr::Collate { .. }),
+        };
         let column = ColumnNumber::of(children(&mut expr).pop()?)?;
         let origin = self.plan.facts.columns[column].origin.as_ref();
         let is_day = origin.is_some_and(|(it, place)| *place == 0 && !it.is_of_rows() && it.window >= WindowKind::Day);
-        let is_whole = matches!(self.type_of(column), DataType::Int64 | DataType::Utf8 | DataType::Date32);
-        (is_day || is_whole).then_some(column)
+        let stays_apart = match self.type_of(column) {
+            // The texts '7' and '007' are one number.
+            DataType::Utf8 => stays_text,
+            other => matches!(other, DataType::Int64 | DataType::Date32),
+        };
+        (is_day || stays_apart).then_some(column)
     }
 
     fn of_scalar(&self, scalar: &Scalar, row: &RowMarks) -> ValueRows {
@@ -259,6 +298,7 @@ impl<'a> ViewRows<'a> {
         self.depend(marks(&scalar.inputs), marks([&column]));
         let original = self.told_by(&scalar.ast);
         self.depend(marks([&column]), marks(&original));
+        self.originals.extend(original.map(|original| (column, self.original(original))));
         self.values.insert(column, self.of_scalar(scalar, row));
         let literal = match without_parentheses(&scalar.ast) {
             Expr::Value(value) => Some(value.to_string()),
@@ -272,7 +312,8 @@ impl<'a> ViewRows<'a> {
         let outputs: Vec<_> = group.calls.iter().map(|call| call.output).chain(group.set_number).collect();
         let row = self.row_of(&outputs);
         self.depend(row.clone(), keys.clone());
-        self.depend(&keys | &marks(group.set_number.iter().filter(|_| group.sets.len() > 1)), row.clone());
+        let compared = self.compared_keys(&Vec::from_iter(group.keys()), &group.collations);
+        self.depend(&compared | &marks(group.set_number.iter().filter(|_| group.sets.len() > 1)), row.clone());
         group.calls.iter().for_each(|call| self.aggregate(call.output, call, &keys, input));
         // With a rollup, each row is in a group of every set.
         if group.sets.len() > 1 {
@@ -305,7 +346,7 @@ impl<'a> ViewRows<'a> {
     }
 
     fn window(&mut self, window: &WindowBy, row: &RowMarks) {
-        let partition = marks(&window.partition);
+        let partition = self.compared_keys(&window.partition, &window.collations);
         for call in &window.calls {
             self.depend(row.clone(), marks([&call.output]));
             self.values.insert(call.output, ValueRows::of(row.clone()));
@@ -319,7 +360,8 @@ impl<'a> ViewRows<'a> {
                         || call.frame.is_partition()
                         || matches!(call.function, WindowFunction::Nth { place: Some(_), .. }) =>
                 {
-                    let whole = self.keyed_row(&[call.output], &window.partition);
+                    let whole = self.row_of(&[call.output]);
+                    self.depend(partition.clone(), whole.clone());
                     self.depend(whole, partition.clone());
                     if let WindowFunction::Aggregate(aggregate) = &call.function {
                         self.aggregate(call.output, aggregate, &partition, row);

@@ -23,6 +23,7 @@ MEASURES = {
     "sales": ("value = 'items.cents'", "150"),
     "doubled": ("from = 'lines', value = 'sum(line)'", "300"),
     "united": ("from = 'both', value = 'sum(total)'", "150"),
+    "share": ("value = 'sales * 0.01'", "1.5"),
     "weight": ("from = 'lines', value = 'sum(weight)', unit = 'kg'", "16"),
     "fees": ("from = 'lines', value = 'sum(fees)'", "16"),
     "said": ("from = 'converted', value = 'sum(dollars)', currency = 'USD'", "8"),
@@ -83,7 +84,7 @@ key = ["id"]
 partition_by = "seller"
 time = "at"
 columns = { id = "int", seller = "int", currency = "text", shipping = "int", cents = "int", at = "date",
-    lines = "text" }
+    coupon = "text", lines = "text" }
 
 [[table]]
 name = "items"
@@ -106,6 +107,11 @@ name = "products"
 key = ["id"]
 columns = { id = "int", name = "text", price = "int" }
 
+[[table]]
+name = "codes"
+key = ["code"]
+columns = { code = "text", rank = "int" }
+
 [money]
 amounts = ["shipping", "price", "x"]
 minor_units = ["cents"]
@@ -113,6 +119,8 @@ minor_units = ["cents"]
 LINES = "from orders o join items i on i.order_id = o.id"
 PAIRS = "from orders o join orders b on b.id = o.cents"
 UNITS = "o.currency, cents from orders o union all select seller, at, currency,"
+CODED = "o.currency, o.shipping as x from orders o join"
+ANY_CASE = "collate utf8mb4_general_ci"
 FOREIGN = "currency may not be that of"
 REPEATED = "may count several times"
 # What a view selects beside the seller and the time, a measure over it, and what `config check` says of that.
@@ -149,6 +157,14 @@ SOUNDNESS = [
         None,
     ),
     ("currency, (select sum(price) from fees where order_id = o.id) as x from orders o", "sum(x)", None),
+    (f"{CODED} codes on code = coupon", "sum(x)", None),
+    (f"{CODED} codes on code = coupon {ANY_CASE}", "sum(x)", REPEATED),
+    (f"{CODED} codes on code = 'a' {ANY_CASE}", "sum(x)", REPEATED),
+    (f"{CODED} codes on cast(code as bigint) = cents", "sum(x)", REPEATED),
+    (f"{CODED} (select distinct code from codes) c on code = coupon {ANY_CASE}", "sum(x)", REPEATED),
+    (f"{CODED} (select distinct code {ANY_CASE} as code from codes) c on code = coupon", "sum(x)", None),
+    ("currency, cents * 0.01 as x from orders o", "sum(x)", None),
+    ("currency, cents * 0.01 as whole from orders o", "sum(whole)", "may be no money, or converted already"),
     ("currency, shipping as x from items o", "sum(x)", REPEATED),
     ("currency, sum(shipping) as x from orders o group by o.seller, o.at, currency, rollup (id)", "sum(x)", REPEATED),
 ]
@@ -173,6 +189,27 @@ sql = "select seller, at, currency, quantity * 1.5 as bonus from items"
 bonus = { from = "v", value = "sum(bonus)" }
 sales = { from = "items", value = "sum(price)" }
 """
+COLLATED = """
+[query]
+collation = "utf8mb4_general_ci"
+
+[[view]]
+name = "any_case"
+sql = "select at, currency, shipping from orders join codes on code = coupon"
+
+[[view]]
+name = "bytes"
+sql = 'select at, currency, shipping from orders join codes on code = coupon collate "binary"'
+
+[[view]]
+name = "grouped"
+sql = "select at, currency, shipping from orders join (select code from codes group by code) c on code = coupon"
+
+[measure]
+any_case = { from = "any_case", value = "sum(shipping)" }
+bytes = { from = "bytes", value = "sum(shipping)" }
+grouped = { from = "grouped", value = "sum(shipping)" }
+"""
 
 
 def never_exact(server: Server, folder: Path, definitions: str) -> dict[str, str]:
@@ -194,6 +231,7 @@ def check_soundness(server: Server, folder: Path) -> None:
     found = [(case, said.get(f"m{n}")) for n, case in enumerate(SOUNDNESS)]
     expect("views", [(case, text) for case, text in found if (case[2] not in (text or "") if case[2] else text)], [])
     expect("inherited columns", sorted(never_exact(server, folder, INHERITED)), ["m", "sold.shipping"])
+    expect("keys that a collation makes equal", list(never_exact(server, folder, COLLATED)), ["any_case"])
     expect("a computed column that is no money", never_exact(server, folder, GUESSED), {})
     # 0.3.0 took it for money by its type, and so accepted this sum.
     added = never_exact(server, folder, GUESSED + 'both = { value = "sales + bonus" }')

@@ -7,7 +7,7 @@ from fractions import Fraction
 from typing import Any
 
 from tests.checks.requests.definitions import Measure
-from tests.checks.requests.formulas import ADDING, NULL, ZERO, Figure, Part, evaluate, is_total, power_of_money
+from tests.checks.requests.formulas import ADDING, NULL, ZERO, Figure, Part, evaluate, power_of_money
 from tests.checks.requests.periods import Period, Window
 from tests.checks.requests.questions import Question
 from tests.checks.requests.reference import Group, Task
@@ -93,8 +93,8 @@ class Expectation:
         if (measure.levels and is_future) or ("current" in measure.levels and now >= window.end.instant):
             return NULL
         found = {part: self.task.figures[part, measure.is_apart].get((place, group)) for part in measure.parts}
-        if not any(found.values()):
-            return ZERO if is_total(measure.formula) and not (is_future and window.name) else NULL
+        if is_future and window.name and not any(found.values()):
+            return NULL
 
         def of_part(part: Part) -> Figure:
             figure = found[part] or NULL

@@ -104,24 +104,6 @@ def power_of_money(formula: Formula) -> int:
     return {"*": left + right, "/": left - right}.get(formula.sign, max(left, right))
 
 
-def is_total(formula: Formula) -> bool:
-    """Is it a weighted sum of sums and counts? Without rows that is zero, and any other measure may be null."""
-    if not isinstance(formula, Operation):
-        return isinstance(formula, Part) and formula.function in ADDING
-    if formula.sign in "+-":
-        return is_total(formula.left) and is_total(formula.right)
-    if formula.sign == "*" and isinstance(formula.left, Fraction):
-        return is_total(formula.right)
-    return is_total(formula.left) and isinstance(formula.right, Fraction)
-
-
-def adds_constant(formula: Formula) -> bool:
-    if not isinstance(formula, Operation):
-        return False
-    sides = formula.left, formula.right
-    return any(adds_constant(it) or (formula.sign in "+-" and isinstance(it, Fraction)) for it in sides)
-
-
 def evaluate(formula: Formula, of_part: Callable[[Part], Figure]) -> Figure:
     if not isinstance(formula, Operation):
         return of_part(formula) if isinstance(formula, Part) else Figure(formula)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
+from fractions import Fraction
 from urllib.parse import urlencode
 from zoneinfo import ZoneInfo
 
@@ -13,7 +14,7 @@ from tests.checks.harness import Json
 from tests.checks.requests.cluster import Cluster, section
 from tests.checks.requests.definitions import Measure
 from tests.checks.requests.expected import FIELDS
-from tests.checks.requests.formulas import adds_constant
+from tests.checks.requests.formulas import ADDING, NULL, ZERO, evaluate
 from tests.checks.requests.periods import DAY, Days, add_months, span_of
 from tests.checks.requests.questions import Question, Questions
 from tests.checks.requests.reference import conditions
@@ -48,9 +49,18 @@ def figures_in(rows: list[Json], place: int, fields: tuple[str, ...]) -> Figures
     return figures_of([((*key_of(row), name), row["values"][place][name]) for row in rows for name in fields])
 
 
-def same_figures(way: str, found: Figures, wanted: Figures) -> None:
+def same_figures(way: str, measure: Measure, found: Figures, wanted: Figures) -> None:
+    """Where only one has a row, its value is the one that the measure has without rows."""
+    empty = evaluate(measure.formula, lambda part: ZERO if part.function in ADDING else NULL)
+
+    def is_empty(value: Decimal) -> bool:
+        return empty.value is not None and abs(Fraction(value) - empty.value) <= empty.error
+
     for key in found | wanted:
-        same(f"another figure {way}", found.get(key), wanted.get(key), key)
+        one, other = found.get(key, []), wanted.get(key, [])
+        if len(one) != len(other):
+            one, other = ([it for it in values if not is_empty(it)] for values in (one, other))
+        same(f"another figure {way}", one, other, key)
 
 
 def same_nulls(way: str, rows: list[Json], place: int, sole: list[Json], fields: tuple[str, ...]) -> None:
@@ -111,7 +121,8 @@ class Twins:
             sole = self.get(cluster, "measures", question.body | {"measures": [measure.name]})
             fields = like_fields(answer, sole)
             same("other doubts alone", *(it["quality"]["doubts"] for it in (sole, answer["measures"][place])))
-            same_figures("alone", figures_in(sole["rows"], 0, fields), figures_in(answer["rows"], place, fields))
+            beside_others = figures_in(answer["rows"], place, fields)
+            same_figures("alone", measure, figures_in(sole["rows"], 0, fields), beside_others)
             if all(it.is_apart == measure.is_apart for it in question.measures):
                 same_nulls("alone", answer["rows"], place, sole["rows"], fields)
             return True
@@ -148,9 +159,8 @@ class Twins:
             fields = like_fields(answer, board) if index == 0 or index == 3 else ("value",)
             if any(it.get("more") for it in tile.get("sets", [])):
                 return False
-            same_figures(
-                f"by tile {tile['kind']}", tile_figures(tile, measure, fields), figures_in(answer["rows"], 0, fields)
-            )
+            found = tile_figures(tile, measure, fields)
+            same_figures(f"by tile {tile['kind']}", measure, found, figures_in(answer["rows"], 0, fields))
             return True
 
         return Twin("by tile", Question([measure], body), compare)
@@ -205,12 +215,9 @@ class Twins:
                 ((row[0], tuple(row[1 : 1 + len(by)]), currency and row[currency], "value"), row[1 + len(groups)])
                 for row in found["rows"]
             ]
-            if len(items) == len(groups) + 3 and adds_constant(measure.formula):
-                # SQL computes `x + 1` also in a row that only the other measure has. A request has no value there.
-                known = {key_of(row) for row in answer["rows"] if row["values"][0]["value"] is not None}
-                cells = [(key, value) for key, value in cells if key[:-1] in known]
+            wanted = figures_in(answer["rows"], 0, ("value",))
             try:
-                same_figures("by SQL", rounded(figures_of(cells)), rounded(figures_in(answer["rows"], 0, ("value",))))
+                same_figures("by SQL", measure, rounded(figures_of(cells)), rounded(wanted))
             except WrongError as error:
                 raise WrongError(error.cause, f"{error} for {sql}") from None
             return True

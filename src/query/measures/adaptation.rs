@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_model::window::WindowKind;
 
+use super::ambiguity::Ambiguity;
 use super::conversion::ExchangeRates;
 use super::part::{Exchange, Part, PartMoney};
 use super::source::{Dimension, SourceClocks};
@@ -72,7 +73,9 @@ impl Measure {
             let exchange = Some(Exchange { from, to: foreign(code), is_by_day: rates.is_by_day });
             let has_days = |it: &&Arc<Part>| !rates.is_by_day || it.source.table_for(WindowKind::Day, true).is_some();
             let part = [part].into_iter().chain(&part.over_rows).find(has_days)?;
-            Some(Arc::new(Part { exchange, over_rows: None, ..(**part).clone() }))
+            let ambiguity =
+                self.formula.has_fixed_amount().then_some(Ambiguity::FixedAmount).or(part.ambiguity.clone());
+            Some(Arc::new(Part { exchange, ambiguity, over_rows: None, ..(**part).clone() }))
         };
         let has_amounts = self.formula.parts().iter().any(|part| part.money.is_some());
         let measure = self.with_parts(exchanged).filter(|_| has_amounts)?;

@@ -16,20 +16,24 @@ pub enum Ambiguity {
     Units(String),
     /// This value is summed or averaged, and several rows may have the same one.
     Repeated(String),
+    /// It adds a number to money, and is asked for in another currency.
+    FixedAmount,
 }
 
 /// With the way out.
 impl fmt::Display for Ambiguity {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::FixedAmount => write!(out, "no day's rate converts the number that it adds; ask in its own currency"),
             Self::Source(name) => write!(
                 out,
                 "'{name}' is a table, and a metric with a `where`; write \"table.{name}\" or \"metric.{name}\""
             ),
             Self::Money(column) => write!(
                 out,
-                "the view's '{column}' may be no money, or converted already. If it is in its row's currency, add it to \
-                 [money] amounts; if in one currency, set `currency`; if it is no money, set format = \"number\""
+                "the view's '{column}' may be no money, or converted already. Leave out what makes whole units of minor \
+                 ones. If it is in its row's currency, add it to [money] amounts; if in one currency, set `currency`; if \
+                 it is no money, set format = \"number\""
             ),
             Self::Currency(column) => write!(
                 out,
@@ -38,14 +42,15 @@ impl fmt::Display for Ambiguity {
             ),
             Self::Units(column) => write!(
                 out,
-                "the view's '{column}' has both minor and whole units. Convert one of them where it is selected, under a \
-                 name that [money] has for the new unit, as in `fee * 100 as cents`"
+                "the view's '{column}' may have both minor and whole units, or not those of its name. Convert one where \
+                 it is selected, under a name that [money] has for the new unit, as in `fee * 100 as cents`"
             ),
             Self::Repeated(value) => write!(
                 out,
                 "'{value}' may count several times, as an order's amount does for each of its items. Take it `from` its \
                  own table; or join the other tables by their whole `key`, or group them by what they are joined on. \
-                 Under a collation, a key may have several spellings: join by `collate \"binary\"`"
+                 Under a collation, a key may have several spellings: group its table by it, or, if only equal bytes \
+                 are to match, join by `collate \"binary\"`"
             ),
         }
     }

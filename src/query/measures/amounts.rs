@@ -5,6 +5,7 @@
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::source::ColumnKind;
+use super::unit_scales::may_make_whole_units;
 use crate::sql::rewrite::children;
 
 /// Of values that are added, or that take each other's place. `None`: they are in different units.
@@ -53,30 +54,6 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
     }
 }
 
-/// Is it a quotient or a product that divides as one does to get from minor to whole units?
-pub fn may_make_whole_units(expr: &ast::Expr) -> bool {
-    match expr {
-        ast::Expr::BinaryOp { op: BinaryOperator::Divide, right, .. } => has_factor(right, [100.0, 1000.0]),
-        ast::Expr::BinaryOp { op: BinaryOperator::Multiply, .. } => has_factor(expr, [0.01, 0.001]),
-        _ => false,
-    }
-}
-
-fn has_factor(expr: &ast::Expr, among: [f64; 2]) -> bool {
-    match expr {
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
-            digits.parse().is_ok_and(|number| among.contains(&number))
-        }
-        ast::Expr::Nested(inner) | ast::Expr::UnaryOp { expr: inner, .. } | ast::Expr::Cast { expr: inner, .. } => {
-            has_factor(inner, among)
-        }
-        ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply, right } => {
-            has_factor(left, among) || has_factor(right, among)
-        }
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_model::expr::parse_whole;
@@ -101,8 +78,6 @@ mod tests {
             ("if(price > 100, 1, 0)", Some(Plain)),
             ("quantity * cents * maybe", Some(MinorAmount)),
             ("cents / 100.0", None),
-            ("cents / (quantity * 1000)", None),
-            ("0.01 * quantity * cents", None),
             ("cents * (percent / 100) * 0.03", Some(MinorAmount)),
             ("cents + fee", None),
             ("price * fee", None),

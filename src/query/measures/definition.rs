@@ -26,6 +26,7 @@ use super::metric_texts;
 use super::part::{Part, PartFunction, PartMoney};
 use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use super::timings::{self, Timing};
+use super::unit_scales::may_make_whole_units;
 use super::{DefinitionMistake, Measure, MeasureCurrency, Measures, amounts};
 use crate::sql::builder::{SqlCast, SqlExpr, call, column, number};
 
@@ -250,7 +251,7 @@ impl<'a> Definer<'a> {
     fn may_divide_twice(&self, ast: &ast::Expr, formula: &Formula) -> bool {
         let is_defined_amount =
             |name: &String| self.found.get(name).is_some_and(|it| it.is_defined() && it.formula.power_of_money() > 0);
-        amounts::may_make_whole_units(ast)
+        may_make_whole_units(ast)
             && formula.power_of_money() > 0
             && formula.parts().iter().any(|part| part.counts_minor_units)
             && !names_in(ast).iter().any(is_defined_amount)

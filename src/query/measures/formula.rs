@@ -160,6 +160,13 @@ impl Formula {
         }
     }
 
+    /// Does it add a number to money? That number is an amount in the measure's own currency.
+    pub fn has_fixed_amount(&self) -> bool {
+        let Self::Binary(left, operator, right) = self else { return false };
+        let is_sum = matches!(operator, Arithmetic::Add | Arithmetic::Subtract);
+        is_sum && left.power_of_money() != right.power_of_money() || left.has_fixed_amount() || right.has_fixed_amount()
+    }
+
     pub fn is_whole_number(&self) -> bool {
         match self {
             Self::Part(part) => part.is_whole_number,

@@ -33,6 +33,7 @@ pub mod source;
 mod table_edits;
 mod table_use;
 mod timings;
+mod unit_scales;
 mod value_names;
 mod value_rows;
 mod view_columns;

@@ -217,7 +217,8 @@ impl NameResolver<'_> {
                 rows.projects.map(|_| Projection { place, items: whole_names(select), sums: Vec::new() });
             table.counting = scope.counting;
             table.conditions = select.selection.clone().into_iter().flat_map(conjuncts).collect();
-            table.is_by_window = is_by_window(select, &table.name);
+            table.chosen_window = table.conditions.iter().find_map(|it| chosen_window(it.clone(), &table.name));
+            table.is_by_window = table.chosen_window.is_some() || is_grouped_by_window(select, &table.name);
         } else if let [NamedRows { projects: Some(inner), .. }] = scope.tables.as_slice()
             && !scope.reads_measures
             && scope.counting.is_empty()
@@ -438,31 +439,33 @@ fn whole_name(expr: &Expr) -> Option<&Ident> {
     }
 }
 
-/// Does it group by `window_start` of this table, or choose one value of it?
-fn is_by_window(select: &mut ast::Select, table: &str) -> bool {
-    let is_window = |expr: &Expr| match without_parentheses(expr) {
+fn is_window(expr: &Expr, table: &str) -> bool {
+    match without_parentheses(expr) {
         Expr::Identifier(name) => name.value.eq_ignore_ascii_case(WINDOW_START),
         Expr::CompoundIdentifier(names) => matches!(&names[..], [own, name]
             if own.value.eq_ignore_ascii_case(table) && name.value.eq_ignore_ascii_case(WINDOW_START)),
         _ => false,
-    };
+    }
+}
+
+fn is_grouped_by_window(select: &ast::Select, table: &str) -> bool {
     let is_selected_window = |key: &Expr| {
         let is_it = |(place, item): (usize, &SelectItem)| match item {
-            SelectItem::UnnamedExpr(expr) => number(key) == Some(place + 1) && is_window(expr),
-            SelectItem::ExprWithAlias { expr, .. } => number(key) == Some(place + 1) && is_window(expr),
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+                number(key) == Some(place + 1) && is_window(expr, table)
+            }
             _ => false,
         };
         select.projection.iter().enumerate().any(is_it)
     };
-    let is_grouped = matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, modifiers)
-        if modifiers.is_empty() && keys.iter().any(|key| is_window(key) || is_selected_window(key)));
-    let is_chosen = |mut condition: Expr| match &mut condition {
-        Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } => {
-            is_window(left) && is_constant(right) || is_window(right) && is_constant(left)
-        }
-        _ => false,
-    };
-    is_grouped || select.selection.clone().into_iter().flat_map(conjuncts).any(is_chosen)
+    matches!(&select.group_by, ast::GroupByExpr::Expressions(keys, modifiers)
+        if modifiers.is_empty() && keys.iter().any(|key| is_window(key, table) || is_selected_window(key)))
+}
+
+fn chosen_window(condition: Expr, table: &str) -> Option<Expr> {
+    let Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = condition else { return None };
+    let mut other = if is_window(&left, table) { right } else { Some(left).filter(|_| is_window(&right, table))? };
+    is_constant(&mut other).then_some(*other)
 }
 
 fn whole_names(select: &ast::Select) -> Vec<Ident> {

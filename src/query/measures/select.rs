@@ -32,6 +32,8 @@ pub struct MeasureSelect<'a> {
     is_direct: bool,
     truncates: bool,
     times: QueryTimes,
+    /// The only one that the query asks for.
+    chosen_window: Option<SqlExpr>,
 }
 
 impl<'a> MeasureSelect<'a> {
@@ -41,7 +43,7 @@ impl<'a> MeasureSelect<'a> {
         add_new(&mut parts, measures.iter().flat_map(|measure| measure.formula.parts()));
         let branches = Branch::all_of(&parts);
         let is_direct = matches!(&branches[..], [sole] if sole.is_plain());
-        Self { is_direct, parts, branches, grain, truncates: false, times }
+        Self { is_direct, parts, branches, grain, truncates: false, times, chosen_window: None }
     }
 
     /// Like a metric table: it has `window_start`, and needs no `conditions`.
@@ -52,6 +54,10 @@ impl<'a> MeasureSelect<'a> {
             source.is_metric && source.time.as_deref() == Some(WINDOW_START) && branch.window(grain) == grain
         };
         Self { is_direct: select.is_direct && select.branches.iter().all(is_metric_table), truncates: true, ..select }
+    }
+
+    pub fn within(self, chosen_window: Option<SqlExpr>) -> Self {
+        Self { chosen_window, ..self }
     }
 
     /// Those of its sole source that are no dimension, which `relation` shows, too.
@@ -182,8 +188,17 @@ impl<'a> MeasureSelect<'a> {
     fn value_if(&self, condition: Option<SqlExpr>, measure: &Measure) -> SqlExpr {
         let levels = measure.formula.parts().into_iter().filter_map(|part| part.level.as_ref());
         let mut are_known = Vec::new();
-        add_new(&mut are_known, levels.map(|it| it.is_known_for(call("min", [column(WINDOW_START)]), self.grain)));
+        add_new(&mut are_known, levels.map(|it| it.is_known_for(self.window_of_group(), self.grain)));
         condition.into_iter().chain(all_of(are_known)).fold(self.value(&measure.formula, None), SqlExpr::only_if)
+    }
+
+    /// A group may have no rows. Then only the query's condition tells it.
+    fn window_of_group(&self) -> SqlExpr {
+        let chosen = self.chosen_window.iter().map(|chosen| {
+            let start = chosen.clone().cast(SqlCast::Timestamp);
+            start.clone().only_if(start.clone().truncated(self.grain.as_str()).equals(start))
+        });
+        chosen.fold(call("min", [column(WINDOW_START)]), SqlExpr::or_else)
     }
 
     /// That of a group, as a text. `None`: nothing says which.

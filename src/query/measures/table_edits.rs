@@ -159,7 +159,7 @@ impl<'a> TableEditor<'a> {
             let text = format!("the measures are in different currencies: {}", currencies.join(", "));
             self.note(Some(noted(text).of_kind(NoteKind::MixedCurrencies)));
         }
-        let select = MeasureSelect::of_windows(measures, grain);
+        let select = MeasureSelect::of_windows(measures, grain).within(table.chosen_window.clone().map(SqlExpr::from));
         self.offer_columns(table, &select);
         let inner = select.inner_columns();
         let is_inner = |it: &Mention| {

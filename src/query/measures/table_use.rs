@@ -19,6 +19,8 @@ pub struct TableUse {
     pub has_star: bool,
     /// Each group of its `select` is within one window.
     pub is_by_window: bool,
+    /// The constant that `where` equates `window_start` with.
+    pub chosen_window: Option<Expr>,
     pub calls: Vec<MeasureCall>,
     /// Outside of `calls`.
     pub mentions: Vec<Mention>,
@@ -39,6 +41,7 @@ impl TableUse {
             joined_columns: None,
             has_star: false,
             is_by_window: false,
+            chosen_window: None,
             calls: Vec::new(),
             mentions: Vec::new(),
             counting: Vec::new(),

@@ -13,6 +13,7 @@ use sqlparser::ast::{self, BinaryOperator};
 use super::amounts;
 use super::column_kinds::{kind_in, kind_of};
 use super::source::ColumnKind;
+use super::unit_scales::{may_be_scale, may_make_whole_units};
 use crate::relational::RelationalPlan;
 use crate::relational::columns::{ColumnNumber, QueryColumns};
 use crate::relational::plan::{
@@ -32,6 +33,8 @@ pub struct Meaning {
     /// That table has a currency in each row, as one of exchange rates has.
     is_by_currency: bool,
     is_currency: bool,
+    /// It may be the number of minor units in a whole one, or its inverse.
+    is_scale: bool,
 }
 
 impl Meaning {
@@ -69,7 +72,8 @@ impl Meanings<'_> {
         let all: Vec<_> = sources.into_iter().map(|source| self.of(source)).collect();
         let kind = amounts::common(all.iter().map(|it| it.kind)).unwrap_or(ColumnKind::UnclearAmount);
         let unit = amounts::common(all.iter().map(|it| it.unit)).unwrap_or(ColumnKind::UnclearAmount);
-        self.known.insert(column, Meaning { kind, unit, ..all.first().copied().unwrap_or_default() });
+        let is_scale = all.iter().any(|it| it.is_scale);
+        self.known.insert(column, Meaning { kind, unit, is_scale, ..all.first().copied().unwrap_or_default() });
     }
 
     fn follow(&mut self, node: &PlanNode) {
@@ -136,6 +140,7 @@ impl Meanings<'_> {
                 table: Some(scan.table.id),
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),
+                is_scale: false,
             };
             self.known.insert(*column, meaning);
         }
@@ -165,21 +170,28 @@ impl Meanings<'_> {
         };
         let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
         let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
-        Meaning { kind, unit: self.unit(scalar, output), is_currency: false, ..first }
+        let is_scale = !kind.is_money() && (may_be_scale(&scalar.ast) || first.is_scale);
+        Meaning { kind, unit: self.unit(scalar, output), is_currency: false, is_scale, ..first }
     }
 
     /// An expression that scales by a number has the unit that `[money]` gives to its name.
     fn unit(&self, scalar: &Scalar, output: ColumnNumber) -> ColumnKind {
-        use ColumnKind::{Plain, UnclearAmount};
+        use ColumnKind::{MinorAmount, Plain, UnclearAmount};
         let output = &self.columns()[output];
         let named = kind_of(&Field::new(&output.name, output.data_type.clone(), true), self.catalog);
         let units = || scalar.inputs.iter().map(|input| self.of(*input).unit);
         let has = |mut is_it: fn(&ast::Expr) -> bool| has_part(&mut (*scalar.ast).clone(), &mut is_it);
         let input = |name: &str| scalar.inputs.iter().find(|it| it.to_string() == name).map(|it| self.of(*it).unit);
+        let keeps_name =
+            scalar.inputs.iter().any(|input| self.columns()[*input].name.eq_ignore_ascii_case(&output.name));
         match amounts::kind(&scalar.ast, &|name| input(name).unwrap_or_default()) {
             _ if !output.data_type.is_numeric() => Plain,
             Some(Plain) => Plain,
             _ if units().any(|unit| unit == UnclearAmount) => UnclearAmount,
+            // That name is in `[money]` for the table's column, and says nothing of this one.
+            _ if keeps_name && named == MinorAmount && (has(may_make_whole_units) || self.may_convert(&scalar.ast)) => {
+                UnclearAmount
+            }
             _ if named.is_money() && has(scales) => named,
             Some(unit) => unit,
             None if amounts::common(units()).is_none() && !has(divides) => UnclearAmount,
@@ -187,23 +199,34 @@ impl Meanings<'_> {
         }
     }
 
-    /// Does it multiply or divide money by what may be an exchange rate?
+    /// An exchange rate has fractions. What makes whole units of minor ones may be a whole number, if it divides.
+    fn is_rate_for(&self, amount: ColumnNumber, factor: ColumnNumber, is_divisor: bool) -> bool {
+        let amount = self.of(amount);
+        let own = self.of(factor);
+        let is_minor = amount.kind == ColumnKind::MinorAmount;
+        let is_looked_up = matches!(own.kind, ColumnKind::Plain | ColumnKind::LikelyAmount)
+            && own.table != amount.table
+            && (own.is_by_currency || self.joins_by_currency);
+        is_minor && own.is_scale
+            || amount.kind.is_money() && is_looked_up && (self.has_fractions(factor) || is_minor && is_divisor)
+    }
+
+    /// Does it multiply or divide money by what may be an exchange rate, or the worth of a minor unit?
     fn may_convert(&self, expr: &ast::Expr) -> bool {
         let mut expr = expr.clone();
         let reads_currency = columns_in(&mut expr).into_iter().any(|column| self.of(column).is_currency);
-        let is_rate_for = |amount: &ColumnNumber, factor: &ColumnNumber| {
-            let own = self.of(*factor);
-            self.of(*amount).kind.is_money()
-                && self.has_fractions(*factor)
-                && matches!(own.kind, ColumnKind::Plain | ColumnKind::LikelyAmount)
-                && own.table != self.of(*amount).table
-                && (own.is_by_currency || self.joins_by_currency)
-        };
         let mut rest = vec![&mut expr];
         while let Some(part) = rest.pop() {
-            if let ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply | BinaryOperator::Divide, right } = part {
+            if let ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } =
+                part
+            {
                 let others = columns_in(right);
-                let has_rate = |one| others.iter().any(|other| is_rate_for(&one, other) || is_rate_for(other, &one));
+                let is_quotient = *op == BinaryOperator::Divide;
+                let has_rate = |one| {
+                    others
+                        .iter()
+                        .any(|other| self.is_rate_for(one, *other, is_quotient) || self.is_rate_for(*other, one, false))
+                };
                 if reads_currency || columns_in(left).into_iter().any(has_rate) {
                     return true;
                 }

@@ -24,6 +24,8 @@ MEASURES = {
     "doubled": ("from = 'lines', value = 'sum(line)'", "300"),
     "united": ("from = 'both', value = 'sum(total)'", "150"),
     "share": ("value = 'sales * 0.01'", "1.5"),
+    "more": ("value = 'sales + 100'", "250"),
+    "lately": ("value = 'rolling(all_rows, 1) + 1'", "1"),
     "weight": ("from = 'lines', value = 'sum(weight)', unit = 'kg'", "16"),
     "fees": ("from = 'lines', value = 'sum(fees)'", "16"),
     "said": ("from = 'converted', value = 'sum(dollars)', currency = 'USD'", "8"),
@@ -122,6 +124,7 @@ UNITS = "o.currency, cents from orders o union all select seller, at, currency,"
 CODED = "o.currency, o.shipping as x from orders o join"
 ANY_CASE = "collate utf8mb4_general_ci"
 FOREIGN = "currency may not be that of"
+CONVERTED = "may be no money, or converted already"
 REPEATED = "may count several times"
 # What a view selects beside the seller and the time, a measure over it, and what `config check` says of that.
 SOUNDNESS = [
@@ -164,7 +167,11 @@ SOUNDNESS = [
     (f"{CODED} (select distinct code from codes) c on code = coupon {ANY_CASE}", "sum(x)", REPEATED),
     (f"{CODED} (select distinct code {ANY_CASE} as code from codes) c on code = coupon", "sum(x)", None),
     ("currency, cents * 0.01 as x from orders o", "sum(x)", None),
-    ("currency, cents * 0.01 as whole from orders o", "sum(whole)", "may be no money, or converted already"),
+    ("currency, cents * 0.01 as whole from orders o", "sum(whole)", CONVERTED),
+    ("currency, cents / 100.0 as cents from orders o", "sum(cents)", "not those of its name"),
+    ("currency, cents * 2 as cents from orders o", "sum(cents)", None),
+    ("currency, cents / (select 100) as whole from orders o", "sum(whole)", CONVERTED),
+    ("currency, cents / rank as whole from orders o join codes on code = currency", "sum(whole)", CONVERTED),
     ("currency, shipping as x from items o", "sum(x)", REPEATED),
     ("currency, sum(shipping) as x from orders o group by o.seller, o.at, currency, rollup (id)", "sum(x)", REPEATED),
 ]
@@ -246,6 +253,15 @@ def check_figure(tile: Json) -> None:
         expect(tile["measure"], [it["value"] for it in tile["sets"]], [wanted])
 
 
+def check_constants(server: Server) -> None:
+    level = "select measure(lately) from measures_day where seller = 1 and window_start = "
+    for window, wanted in [("current_date", "1"), ("current_date + 1", None), (f"'{day(1)} 10:30'", None)]:
+        expect(f"a level without rows, at {window}", server.exact(level + window, 0.1), [[wanted]])
+    expect("the same with a parameter", server.exact(level + "?", 0.1, params=[day(1)]), [["1"]])
+    in_yen = document(server.request("POST", "/api/v1/measures", {"measures": ["more", "sales"], "currency": "JPY"}))
+    expect("100 dollars in yen", [it["quality"]["exact"] for it in in_yen["measures"]], [False, True])
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
         checked = server.run("config", "check", "--config", server.config)
@@ -271,6 +287,7 @@ def main() -> None:
         kinds = [[doubt["kind"] for doubt in tile["quality"]["doubts"]] for tile in paired]
         expect("rows with another row's currency", kinds, [["ambiguous"], []])
         expect("in SQL", float(server.exact("select measure(doubled) from measures_day", 0.1)[0][0]), 300)
+        check_constants(server)
         quality = server.query("select measure(unsaid) from measures_day")["quality"]
         expect("an ambiguous one in SQL", [part["code"] for part in quality["unavailable"]], ["ambiguous-measure"])
 

@@ -13,8 +13,9 @@ use holdfast_model::collation::Collation;
 use holdfast_model::exact_totals::{DoubleSum, ExactTotals};
 use holdfast_model::expr::sort_keys;
 
-use super::codes::{self, LongTexts};
-use super::groups::Distinct;
+use super::codes;
+use super::distinct::{Distinct, SharedIds};
+use super::long_texts::LongTexts;
 use super::selection::{GroupedRows, OwnedGroupedRows};
 use super::sums::Sums;
 use super::wide_totals::WideTotals;
@@ -206,6 +207,21 @@ impl Accumulator {
                 });
             }
         }
+        Ok(())
+    }
+
+    /// In place of `update`, for a distinct count whose argument others have, too.
+    pub fn update_sharing(
+        &mut self,
+        grouped_rows: GroupedRows<'_>,
+        argument: &ArrayRef,
+        shared: &mut SharedIds,
+    ) -> Result<(), QueryError> {
+        let State::CountDistinct { counts, distinct } = &mut self.state else { unreachable!("it is a distinct count") };
+        let present = grouped_rows.filtered(Some(argument), None);
+        let GroupedRows { selected, group_ids, .. } = present.as_ref().map_or(grouped_rows, OwnedGroupedRows::as_rows);
+        let ids = shared.of_rows(&sort_keys(argument, self.collation)?, selected);
+        distinct.count_ids(group_ids, ids, selected, counts);
         Ok(())
     }
 

@@ -8,8 +8,9 @@ use std::sync::OnceLock;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type};
 
-use super::codes::{self, LongTexts};
+use super::codes;
 use super::dense_ids::DenseIds;
+use super::long_texts::LongTexts;
 use super::sums;
 
 /// Rows of a metric table.

@@ -13,41 +13,18 @@ use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Decimal256Type, DurationMicrosecondType, Float64Type, Int64Type, TimeUnit,
     TimestampMicrosecondType, i256,
 };
-use hashbrown::HashMap;
+
+use super::long_texts::LongTexts;
 
 /// Texts up to this length are packed into their code. Longer ones get an id.
 const MAX_PACKED_BYTES: usize = 15;
-/// What a long text takes beside its characters.
-const LONG_TEXT_BYTES: usize = 80;
 /// Marks the code of a long text, in the byte where packed texts have their length.
 const LONG_TEXT_TAG: u128 = 0x10 << 120;
 
-/// Texts too long to be packed, with ids in the order of first appearance.
-#[derive(Debug, Default)]
-pub struct LongTexts {
-    ids: HashMap<Arc<str>, u32>,
-    texts: Vec<Arc<str>>,
-    /// About what they take in memory.
-    pub bytes: usize,
-}
-
-impl LongTexts {
-    /// The length of the text with this code; 0 if it is packed.
-    pub fn length(&self, code: i128) -> usize {
-        if code as u128 >> 120 == LONG_TEXT_TAG >> 120 { self.texts[code as u32 as usize].len() } else { 0 }
-    }
-
-    fn id_of(&mut self, text: &str) -> u32 {
-        if let Some(id) = self.ids.get(text) {
-            return *id;
-        }
-        let id = u32::try_from(self.texts.len()).expect("a query reads fewer than 2^32 rows");
-        let shared: Arc<str> = text.into();
-        self.bytes += text.len() + LONG_TEXT_BYTES;
-        self.texts.push(shared.clone());
-        self.ids.insert(shared, id);
-        id
-    }
+/// For the code of a text: its number among the long ones. `None`: it is packed.
+#[inline]
+pub fn long_text_number(code: i128) -> Option<u32> {
+    (code as u128 & LONG_TEXT_TAG != 0).then_some(code as u32)
 }
 
 /// Appends the code of each row of `array` to `codes`. The codes of nulls are meaningless.
@@ -106,14 +83,12 @@ pub fn text_code(bytes: &[u8], start: usize, end: usize, long: &mut LongTexts) -
 }
 
 /// The code of a long text, or of one so close to the end of the bytes that 16 bytes cannot be read.
-#[cold]
 #[inline(never)]
 fn slow_text_code(text: &[u8], long: &mut LongTexts) -> i128 {
     if text.len() <= MAX_PACKED_BYTES {
         return pack(text) as i128;
     }
-    let text = std::str::from_utf8(text).expect("the bytes of a text column");
-    (LONG_TEXT_TAG | u128::from(long.id_of(text))) as i128
+    (LONG_TEXT_TAG | u128::from(long.number_of(text))) as i128
 }
 
 fn pack(text: &[u8]) -> u128 {
@@ -159,19 +134,16 @@ pub fn decode(data_type: &DataType, codes: impl Iterator<Item = Option<i128>>, l
 fn decode_texts(codes: impl Iterator<Item = Option<i128>>, long: &LongTexts) -> StringArray {
     let mut texts = StringBuilder::new();
     codes.for_each(|code| match code {
-        Some(code) => append_text(&mut texts, code as u128, long),
+        Some(code) => append_text(&mut texts, code, long),
         None => texts.append_null(),
     });
     texts.finish()
 }
 
-fn append_text(texts: &mut StringBuilder, code: u128, long: &LongTexts) {
-    if code & LONG_TEXT_TAG != 0 {
-        return texts.append_value(&long.texts[code as u32 as usize]);
-    }
-    let bytes = code.to_le_bytes();
-    let len = usize::from(bytes[15]);
-    texts.append_value(std::str::from_utf8(&bytes[..len]).expect("packed from a text"));
+fn append_text(texts: &mut StringBuilder, code: i128, long: &LongTexts) {
+    let packed = code.to_le_bytes();
+    let bytes = long_text_number(code).map_or_else(|| &packed[..usize::from(packed[15])], |number| long.text(number));
+    texts.append_value(std::str::from_utf8(bytes).expect("the code of a text"));
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Float64Type, Int64Type, i256};
 
-use super::codes::{self, LongTexts};
+use super::codes;
+use super::long_texts::LongTexts;
 use super::selection::Selection;
 
 /// The amounts that an aggregate is given.
@@ -83,7 +84,7 @@ impl GroupCurrencies {
     }
 
     pub fn bytes(&self) -> usize {
-        size_of_val(&self.first[..]) + self.long.bytes
+        size_of_val(&self.first[..]) + self.long.bytes()
     }
 
     fn encode(&mut self, currencies: &dyn Array) {

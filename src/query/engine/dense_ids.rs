@@ -4,10 +4,17 @@
 
 use hashbrown::HashTable;
 
+use super::codes::long_text_number;
+
+/// Not an id: a query has fewer values.
+pub const NO_ID: u32 = u32::MAX;
+
 #[derive(Debug)]
 pub struct DenseIds {
     table: HashTable<u32>,
     codes: Vec<i128>,
+    /// For codes of texts: the ids of the long ones, by their numbers. So these are hashed only once.
+    long_texts: Option<Vec<u32>>,
     /// The id of null, once there was one. Its entry in `codes` is meaningless.
     null: Option<u32>,
     /// A small cache of the last codes, indexed by their hash. Most rows need only this comparison.
@@ -29,11 +36,15 @@ impl Default for DenseIds {
         let (at, elsewhere) = (recent_slot(0), 1);
         assert!(recent_slot(elsewhere) != at, "two codes at two places");
         recent[at].code = elsewhere;
-        Self { table: HashTable::new(), codes: Vec::new(), null: None, recent }
+        Self { table: HashTable::new(), codes: Vec::new(), long_texts: None, null: None, recent }
     }
 }
 
 impl DenseIds {
+    pub fn of_texts() -> Self {
+        Self { long_texts: Some(Vec::new()), ..Self::default() }
+    }
+
     #[inline(always)]
     pub fn id_of(&mut self, code: i128) -> u32 {
         let recent = &self.recent[recent_slot(code)];
@@ -42,6 +53,15 @@ impl DenseIds {
 
     #[inline(never)]
     fn look_up(&mut self, code: i128) -> u32 {
+        if let (Some(ids), Some(number)) = (&mut self.long_texts, long_text_number(code)) {
+            ids.resize(ids.len().max(number as usize + 1), NO_ID);
+            let id = &mut ids[number as usize];
+            if *id == NO_ID {
+                *id = u32::try_from(self.codes.len()).expect("a query reads fewer than 2^32 rows");
+                self.codes.push(code);
+            }
+            return *id;
+        }
         let codes = &self.codes;
         let known = self.table.find(hash(code), |id| codes[*id as usize] == code).copied();
         let id = known.unwrap_or_else(|| self.add(code));
@@ -63,7 +83,8 @@ impl DenseIds {
     }
 
     pub fn bytes(&self) -> usize {
-        self.codes.capacity() * size_of::<i128>() + self.table.allocation_size()
+        let long_texts = self.long_texts.as_deref().map_or(0, size_of_val);
+        self.codes.capacity() * size_of::<i128>() + self.table.allocation_size() + long_texts
     }
 
     pub fn is_empty(&self) -> bool {

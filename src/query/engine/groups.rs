@@ -8,8 +8,9 @@ use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Int64Type};
 
 use super::block::Dictionary;
-use super::codes::{self, LongTexts};
-use super::dense_ids::DenseIds;
+use super::codes;
+use super::dense_ids::{DenseIds, NO_ID};
+use super::long_texts::LongTexts;
 use super::selection::Selection;
 
 /// A group column of a block.
@@ -18,9 +19,6 @@ pub struct GroupKeys<'a> {
     /// Set if the column has few distinct values.
     pub dictionary: Option<&'a Dictionary>,
 }
-
-/// Not an id: a query has fewer groups.
-const NO_ID: u32 = u32::MAX;
 
 /// Assigns ids to the values of one group column.
 #[derive(Debug)]
@@ -33,7 +31,8 @@ pub struct GroupColumn {
 
 impl GroupColumn {
     pub fn new(data_type: DataType) -> Self {
-        Self { data_type, ids: DenseIds::default(), long: LongTexts::default(), scratch: Vec::new() }
+        let ids = if data_type == DataType::Utf8 { DenseIds::of_texts() } else { DenseIds::default() };
+        Self { data_type, ids, long: LongTexts::default(), scratch: Vec::new() }
     }
 
     /// Puts the value id of each selected row into `found`.
@@ -72,7 +71,7 @@ impl GroupColumn {
     }
 
     /// Like `key_ids`, without a dictionary.
-    fn value_ids(&mut self, array: &dyn Array, selected: &Selection, found: &mut Vec<u32>) {
+    pub fn value_ids(&mut self, array: &dyn Array, selected: &Selection, found: &mut Vec<u32>) {
         found.clear();
         found.reserve(selected.len());
         let nulls = array.logical_nulls().filter(|nulls| nulls.null_count() > 0);
@@ -87,8 +86,8 @@ impl GroupColumn {
         }
     }
 
-    fn bytes(&self) -> usize {
-        self.ids.bytes() + self.long.bytes + self.scratch.capacity() * size_of::<i128>()
+    pub fn bytes(&self) -> usize {
+        self.ids.bytes() + self.long.bytes() + self.scratch.capacity() * size_of::<i128>()
     }
 
     fn values(&self, ids: impl Iterator<Item = u32>) -> ArrayRef {
@@ -192,12 +191,16 @@ impl QueryGroups {
     /// About what `values` takes. That may be much more than `bytes`, since many groups can have one long text.
     pub fn values_bytes(&self) -> usize {
         let fixed = self.len() * self.columns.len() * size_of::<i128>();
-        if self.columns.iter().all(|column| column.long.bytes == 0) {
+        if self.columns.iter().all(|column| column.long.bytes() == 0) {
             return fixed;
         }
-        let long = self.for_columns(|column, ids| match column.long.bytes {
+        let long = self.for_columns(|column, ids| match column.long.bytes() {
             0 => 0,
-            _ => ids.iter().filter_map(|id| column.ids.code(*id)).map(|code| column.long.length(code)).sum(),
+            _ => ids
+                .iter()
+                .filter_map(|id| codes::long_text_number(column.ids.code(*id)?))
+                .map(|it| column.long.text(it).len())
+                .sum(),
         });
         fixed + long.into_iter().sum::<usize>()
     }
@@ -219,36 +222,6 @@ impl QueryGroups {
         found.extend(self.columns.first().map(|first| each(first, &ids)));
         found.reverse();
         found
-    }
-}
-
-/// The values that each group has seen, for `count(distinct …)`.
-#[derive(Debug)]
-pub struct Distinct {
-    column: GroupColumn,
-    seen: DenseIds,
-    scratch: Vec<u32>,
-}
-
-impl Distinct {
-    pub fn new(data_type: DataType) -> Self {
-        Self { column: GroupColumn::new(data_type), seen: DenseIds::default(), scratch: Vec::new() }
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.column.bytes() + self.seen.bytes()
-    }
-
-    /// Calls `new` with the group and the row of each value that is new to its group. `groups` has one entry for each selected row.
-    pub fn add(&mut self, groups: &[u32], array: &dyn Array, selected: &Selection, mut new: impl FnMut(u32, usize)) {
-        self.column.value_ids(array, selected, &mut self.scratch);
-        selected.for_each(|place, row| {
-            let before = self.seen.len();
-            self.seen.id_of(i128::from(u64::from(groups[place]) << 32 | u64::from(self.scratch[place])));
-            if self.seen.len() > before {
-                new(groups[place], row);
-            }
-        });
     }
 }
 

@@ -9,9 +9,12 @@ pub mod codes;
 pub mod collated_groups;
 pub mod currencies;
 pub mod dense_ids;
+pub mod distinct;
 pub mod filter;
+mod grouped;
 pub mod groups;
 pub mod keyed_amounts;
+pub mod long_texts;
 pub mod order;
 pub mod row_blocks;
 pub mod selection;
@@ -21,7 +24,7 @@ pub mod wide_totals;
 use std::sync::atomic::AtomicBool;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
-use arrow::compute::{concat, filter_record_batch, take};
+use arrow::compute::{concat, take};
 use arrow::datatypes::SchemaRef;
 use holdfast_model::expr::{EvaluationContext, EvaluationError, Expr, text_bytes};
 use holdfast_model::units::ByteSize;
@@ -31,14 +34,10 @@ use super::QueryError;
 use super::sql::plan::{BoundPlan, Grouping, OrderValue, QueryPlan};
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
-use accumulate::Accumulator;
 use block::Block;
-use collated_groups::CollatedGroups;
-use currencies::{AmountRows, GroupCurrencies};
 use filter::PassingRows;
-use groups::GroupKeys;
+use grouped::Grouped;
 use order::{Slice, SortOrder, sorted_rows};
-use selection::{GroupedRows, Selection, count_by_group};
 
 /// With `order by`, rows that cannot be in the answer are dropped only when more than this many are kept.
 const MIN_KEPT_ROWS: usize = 4_096;
@@ -113,18 +112,6 @@ struct KeptRows {
     bytes: usize,
 }
 
-struct Grouped {
-    groups: CollatedGroups,
-    accumulators: Vec<Accumulator>,
-    /// One for each aggregate, if any has a currency to check; else none.
-    currencies: Vec<GroupCurrencies>,
-    /// Reused: the group id of each selected row.
-    group_ids: Vec<u32>,
-    /// Keys and arguments are plain columns. Then rows can stay in the block: skipping some is cheaper than copying the
-    /// others. Computed expressions cannot do this, since they could fail for rows that are not selected.
-    columns_only: bool,
-}
-
 impl<'a> Execution<'a> {
     pub fn new(plan: &'a QueryPlan, bound: &BoundPlan, rows_limit: usize) -> Self {
         let reduction = match &plan.grouping {
@@ -162,10 +149,7 @@ impl<'a> Execution<'a> {
     pub fn bytes(&self) -> usize {
         match &self.reduction {
             Reduction::Rows(kept) => kept.bytes,
-            Reduction::Groups(it) => {
-                let currencies = it.currencies.iter().map(GroupCurrencies::bytes);
-                it.groups.bytes() + it.accumulators.iter().map(Accumulator::bytes).chain(currencies).sum::<usize>()
-            }
+            Reduction::Groups(grouped) => grouped.bytes(),
         }
     }
 
@@ -173,7 +157,7 @@ impl<'a> Execution<'a> {
     pub fn final_bytes(&self) -> usize {
         match &self.reduction {
             Reduction::Rows(kept) => kept.bytes,
-            Reduction::Groups(grouped) => grouped.groups.values_bytes(),
+            Reduction::Groups(grouped) => grouped.values_bytes(),
         }
     }
 
@@ -226,14 +210,9 @@ impl<'a> Execution<'a> {
     /// What readers of the answer should know of its numbers.
     pub fn notes(&self) -> Vec<AnswerNote> {
         let mut notes = Vec::from_iter(self.has_case_miss.then(|| AnswerNote::new(CASE_NOTE, NamedData::Nothing)));
-        let Reduction::Groups(grouped) = &self.reduction else { return notes };
-        let calls = grouping_of(self.plan).aggregates.iter().zip(&grouped.accumulators);
-        let apply = calls.filter_map(|(call, accumulator)| {
-            call.caution.as_ref().filter(|caution| accumulator.most_values() >= caution.least_values)
-        });
-        let mixed = grouping_of(self.plan).aggregates.iter().zip(&grouped.currencies).filter(|(_, it)| it.are_mixed);
-        super::quality::add_new(&mut notes, mixed.filter_map(|(call, _)| Some(call.currency?.note())));
-        super::quality::add_new(&mut notes, apply.map(|caution| caution.note.clone()));
+        if let Reduction::Groups(grouped) = &self.reduction {
+            super::quality::add_new(&mut notes, grouped.notes(grouping_of(self.plan)));
+        }
         notes.truncate(MAX_NOTES);
         notes
     }
@@ -286,20 +265,6 @@ fn count_answer(taken: &mut usize, more: usize, context: &EvaluationContext<'_>)
         return Err(EvaluationError::TooLarge(MAX_ANSWER_BYTES));
     }
     context.allow(WorkStep::Holding(*taken))
-}
-
-/// After each key and each aggregate, since every one of them may copy all texts of a block.
-fn count_grouped(
-    taken: &mut usize,
-    more: usize,
-    limit: usize,
-    context: &EvaluationContext<'_>,
-) -> Result<(), QueryError> {
-    *taken += more;
-    if *taken > limit {
-        return Err(QueryError::WorkMemory(limit));
-    }
-    Ok(context.allow(WorkStep::Holding(*taken))?)
 }
 
 /// About the size of an answer when it is copied or written.
@@ -368,131 +333,6 @@ impl KeptRows {
 
 fn grouping_of(plan: &QueryPlan) -> &Grouping {
     plan.grouping.as_ref().expect("only a plan with a grouping has groups")
-}
-
-impl Grouped {
-    fn new(grouping: &Grouping) -> Self {
-        let accumulators = grouping.aggregates.iter().map(|call| {
-            let argument = call.argument.as_ref().map(Expr::data_type);
-            Accumulator::new(call.function, argument, &call.output).collated(call.collation)
-        });
-        let arguments = grouping.aggregates.iter().filter_map(|call| call.argument.as_ref());
-        let columns_only = grouping.aggregates.iter().all(|call| call.filter.is_none())
-            && grouping.keys.iter().chain(arguments).all(|expr| expr.as_column().is_some());
-        let has_currencies = grouping.aggregates.iter().any(|call| call.currency.is_some());
-        Self {
-            columns_only,
-            currencies: grouping.aggregates.iter().filter(|_| has_currencies).map(|_| Default::default()).collect(),
-            groups: CollatedGroups::new(
-                grouping.keys.iter().map(Expr::data_type).zip(grouping.collations.iter().copied()),
-            ),
-            accumulators: accumulators.collect(),
-            group_ids: Vec::new(),
-        }
-    }
-
-    fn push(
-        &mut self,
-        plan: &QueryPlan,
-        passing: &PassingRows<'_>,
-        context: &EvaluationContext<'_>,
-        limit: usize,
-    ) -> Result<(), QueryError> {
-        if self.columns_only {
-            return self.add_columns(plan, passing, context, limit);
-        }
-        let (grouping, rows) = (grouping_of(plan), passing.rows(plan)?);
-        let mut key_bytes = 0;
-        let mut keys = Vec::with_capacity(grouping.keys.len());
-        for key in &grouping.keys {
-            let array = value(key, &rows, context)?;
-            count_grouped(&mut key_bytes, text_bytes(&array), limit, context)?;
-            keys.push(GroupKeys { array, dictionary: None });
-        }
-        let selected = Selection::All(rows.num_rows());
-        self.groups.assign(&keys, &selected, &mut self.group_ids)?;
-        let mut kept = 0;
-        count_grouped(&mut kept, self.groups.bytes(), limit, context)?;
-        let counts = self.group_sizes();
-        let grouped_rows = GroupedRows { selected: &selected, group_ids: &self.group_ids, group_sizes: &counts };
-        for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
-            let filter = call.filter.as_ref().map(|filter| filter.evaluate_filter(&rows, context)).transpose()?;
-            let argument = |argument: &Expr| match (value(argument, &rows, context), &filter) {
-                (Err(_), Some(filter)) => Ok(argument.evaluate_where(&rows, filter, context)?),
-                (value, _) => value,
-            };
-            let argument = call.argument.as_ref().map(argument).transpose()?;
-            let small = || argument.as_ref().is_some_and(|argument| block::is_small(argument));
-            accumulator.resize(self.groups.len());
-            accumulator.update(grouped_rows, argument.as_deref(), small, filter.as_ref())?;
-            if let (Some(currency), Some(amounts)) = (call.currency, argument.as_deref()) {
-                let currencies = currency.column().map(|column| rows.column(column).as_ref());
-                let amounts = AmountRows { amounts, currencies, filter: filter.as_ref() };
-                self.currencies[place].add(amounts, &selected, &self.group_ids);
-                kept += self.currencies[place].bytes();
-            }
-            count_grouped(&mut kept, accumulator.bytes(), limit, context)?;
-        }
-        Ok(())
-    }
-
-    /// Aggregates without copying rows, and with the facts known of the columns.
-    fn add_columns(
-        &mut self,
-        plan: &QueryPlan,
-        passing: &PassingRows<'_>,
-        context: &EvaluationContext<'_>,
-        limit: usize,
-    ) -> Result<(), QueryError> {
-        let (grouping, PassingRows { block, selected }) = (grouping_of(plan), passing);
-        let column = |expr: &Expr| block.column(plan.read_columns[expr.as_column().expect("columns only")]);
-        let key = |key: &Expr| GroupKeys { array: column(key).array.clone(), dictionary: column(key).dictionary() };
-        let keys: Vec<_> = grouping.keys.iter().map(key).collect();
-        self.groups.assign(&keys, selected, &mut self.group_ids)?;
-        let mut kept = 0;
-        count_grouped(&mut kept, self.groups.bytes(), limit, context)?;
-        let counts = self.group_sizes();
-        let grouped_rows = GroupedRows { selected, group_ids: &self.group_ids, group_sizes: &counts };
-        for (place, (call, accumulator)) in grouping.aggregates.iter().zip(&mut self.accumulators).enumerate() {
-            let argument = call.argument.as_ref().map(column);
-            let small = || argument.is_some_and(|argument| argument.is_small());
-            accumulator.resize(self.groups.len());
-            accumulator.update(grouped_rows, argument.map(|argument| argument.array.as_ref()), small, None)?;
-            if let (Some(currency), Some(amounts)) = (call.currency, argument) {
-                let currencies = currency.column().map(|column| block.rows.column(plan.read_columns[column]).as_ref());
-                let amounts = AmountRows { amounts: amounts.array.as_ref(), currencies, filter: None };
-                self.currencies[place].add(amounts, selected, &self.group_ids);
-                kept += self.currencies[place].bytes();
-            }
-            count_grouped(&mut kept, accumulator.bytes(), limit, context)?;
-        }
-        Ok(())
-    }
-
-    /// As `GroupedRows` has them. A small block must not cost a pass over all groups.
-    fn group_sizes(&self) -> Vec<i64> {
-        let groups = self.groups.len();
-        if groups <= self.group_ids.len() { count_by_group(&self.group_ids, groups) } else { Vec::new() }
-    }
-
-    /// The groups that meet `having`.
-    fn finish(self, plan: &QueryPlan, context: &EvaluationContext<'_>) -> Result<RecordBatch, QueryError> {
-        let (grouping, count) = (grouping_of(plan), self.groups.len());
-        let mut columns = self.groups.values();
-        for accumulator in self.accumulators {
-            columns.push(accumulator.finish(count)?);
-        }
-        let mut rows = batch(&grouping.schema, columns, count)?;
-        if let Some(having) = &grouping.having {
-            rows = filter_record_batch(&rows, &having.evaluate_filter(&rows, context)?)?;
-        }
-        // The order of archived rows changes with each merge of files. That of an answer must not.
-        if plan.table.is_of_rows() {
-            row_blocks::sorted_by(&rows, grouping.collations.iter().copied().enumerate())
-        } else {
-            Ok(rows)
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use arrow::buffer::NullBuffer;
 use arrow::datatypes::{DataType, Decimal256Type, i256};
 use holdfast_model::collation::Collation;
 
-use super::codes::{self, LongTexts};
+use super::codes;
+use super::long_texts::LongTexts;
 
 /// The direction of one sort key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -89,8 +89,7 @@ impl<'a> Branch<'a> {
     }
 
     pub fn has(&self, part: &Part) -> bool {
-        let own = self.parts[0];
-        own.source == part.source && own.first_by == part.first_by && own.level == part.level
+        self.parts[0].has_rows_of(part)
     }
 
     pub fn source(&self) -> &'a Arc<MeasureSource> {

@@ -447,6 +447,7 @@ impl<'a> Definer<'a> {
     }
 
     fn finish(&self, name: &str, formula: Formula, config: MeasureConfig) -> Result<Measure, String> {
+        let formula = formula.over_fewest_sources();
         let parts = formula.parts();
         if parts.is_empty() {
             return Err(format!("it has no aggregate; {FORM}"));

@@ -2,6 +2,7 @@
 //!
 //! Invariant: each part aggregates the rows of one source. The arithmetic comes afterwards, so it is right for any group.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
@@ -73,6 +74,14 @@ impl Formula {
 
     pub fn with_parts<E>(&self, change: &impl Fn(&Arc<Part>) -> Result<Arc<Part>, E>) -> Result<Self, E> {
         self.with_terms(&|part| change(part).map(Self::Part))
+    }
+
+    /// Where it reads the rows of a metric anyway, it does not read the metric, too. So all its parts are of one moment.
+    pub fn over_fewest_sources(&self) -> Self {
+        let is_read = |rows: &&Arc<Part>| self.parts().iter().any(|other| other.has_rows_of(rows));
+        let fewer = self
+            .with_parts(&|part| Ok::<_, Infallible>(part.over_rows.as_ref().filter(is_read).unwrap_or(part).clone()));
+        fewer.unwrap_or_else(|never| match never {})
     }
 
     pub fn is_constant(&self) -> bool {

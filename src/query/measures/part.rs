@@ -103,6 +103,11 @@ impl Part {
         }
     }
 
+    /// Do the same rows count at the same times?
+    pub fn has_rows_of(&self, other: &Self) -> bool {
+        self.source == other.source && self.first_by == other.first_by && self.level == other.level
+    }
+
     /// Does each row need the rate of its own currency?
     pub fn reads_rates(&self) -> bool {
         matches!(self.money, Some(PartMoney::Converted { .. }))

@@ -68,6 +68,10 @@ pub struct PlannedAggregate {
     /// `None` for `count(*)`.
     pub argument: Option<Expr>,
     pub filter: Option<Expr>,
+    /// The place of the first aggregate with this filter, which may be its own.
+    pub first_with_filter: usize,
+    /// For one of several distinct counts of one argument: the place of the first.
+    pub first_with_values: Option<usize>,
     pub output: DataType,
     /// Set if `output` has more digits than are shown.
     pub shown: Option<DataType>,

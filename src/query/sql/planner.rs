@@ -458,7 +458,14 @@ impl Planner<'_> {
         let place = |column: usize| over.index_of(self.table.schema.field(column).name()).ok();
         let currency = self.currency_to_check(aggregate, groups).map(|currency| currency.moved(place));
         let collation = argument.as_ref().map_or(Collation::Bytes, |argument| self.collation_of(argument, over));
+        let has_filter = |other: &AggregateCall| other.filter == aggregate.filter;
+        let has_values = |other: &&AggregateCall| {
+            [other.function, aggregate.function] == [Function::CountDistinct; 2] && other.argument == aggregate.argument
+        };
+        let shares_values = groups.aggregates.iter().filter(has_values).count() > 1;
         Ok(PlannedAggregate {
+            first_with_filter: groups.aggregates.iter().position(has_filter).expect("it is one of them"),
+            first_with_values: groups.aggregates.iter().position(|it| has_values(&it)).filter(|_| shares_values),
             collation,
             function: aggregate.function,
             argument,

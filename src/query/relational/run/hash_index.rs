@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::batch::{BATCH_ROWS, gather};
 use super::pipeline::Pushed;
 use crate::QueryError;
-use crate::engine::codes::{self, LongTexts};
+use crate::engine::codes;
+use crate::engine::long_texts::LongTexts;
 use crate::relational::budget::{HeldMemory, WorkBudget};
 
 const END: u32 = u32::MAX;

@@ -7,7 +7,8 @@ use arrow::array::{Array, ArrayRef};
 use super::batch::LazyBatch;
 use super::workspace::{CollectedRows, Workspace};
 use crate::QueryError;
-use crate::engine::codes::{self, LongTexts};
+use crate::engine::codes;
+use crate::engine::long_texts::LongTexts;
 use crate::relational::budget::HeldMemory;
 use crate::relational::plan::{GeneratedSeries, SeriesStep};
 

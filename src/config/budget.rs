@@ -25,7 +25,7 @@ const SHARES: &[(&str, u64)] = &[
     ("tiers.hot.page_cache", 64),
     ("tiers.hot.mysql.row_memory", 32),
     ("tiers.cache.memory_limit", 32),
-    ("tiers.cold.memory", 64),
+    ("tiers.cold.memory", 32),
     ("query.rows_memory", 16),
     ("query.block_memory", 64),
     ("query.ahead_memory", 64),

@@ -130,6 +130,11 @@ impl Period {
         !self.spans[BEFORE].is_empty()
     }
 
+    /// The same spans and cuts, with another present.
+    pub fn at(&self, now_us: i64) -> Self {
+        Self { now_us, ..self.clone() }
+    }
+
     /// Without the previous span.
     pub fn alone(&self) -> Self {
         let days = self.spans[AFTER].clone();

@@ -25,12 +25,13 @@ use holdfast_query::subscriptions::Reads;
 use holdfast_rpc::caller::Caller;
 use tokio::sync::Semaphore;
 
-use crate::clocks;
+use crate::built_requests::BuiltRequests;
 use crate::names::{self, NameTable, Names, Unnamed};
 use crate::period::Period;
 use crate::queries::{RowReach, TileAnswer, TileQuery};
 use crate::spans::SpanRequest;
 use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
+use crate::{clocks, definitions_service};
 
 /// Few enough that two dashboards of one client are no flood.
 const QUERIES_AT_ONCE: usize = 8;
@@ -48,6 +49,7 @@ pub struct ReportRun<'a> {
     /// An operator has chosen the columns, so their names need no right of their own.
     pub lends_names: bool,
     pub language: &'a str,
+    built: Arc<BuiltRequests>,
     deadline: Instant,
     reads: RefCell<Reads>,
     turns: Semaphore,
@@ -69,6 +71,7 @@ impl<'a> ReportRun<'a> {
             caller: Arc::new(caller),
             lends_names: false,
             language,
+            built: definitions_service::built_requests(plans),
             deadline: service.deadline(),
             reads: RefCell::default(),
             turns: Semaphore::new(QUERIES_AT_ONCE),
@@ -116,10 +119,9 @@ impl<'a> ReportRun<'a> {
     }
 
     /// It gives up the client's turn, which the next query needs.
-    async fn ask(&self, select: SqlSelect, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
+    async fn ask(&self, built: &Arc<BuiltQuery>, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
         let _turn = self.turns.acquire().await;
-        let built = Arc::new(BuiltQuery::new(select));
-        let request = QueryRequest::of_built(&built, self.client);
+        let request = QueryRequest::of_built(built, self.client);
         let result = self.service.answer_by(request, caller, self.deadline).await;
         match &result {
             Ok(result) => self.reads.borrow_mut().extend(&result.reads),
@@ -129,8 +131,12 @@ impl<'a> ReportRun<'a> {
     }
 
     pub async fn answer(&self, select: SqlSelect, reach: RowReach) -> Result<TileAnswer, QueryError> {
+        self.answer_built(&Arc::new(BuiltQuery::new(select)), reach).await
+    }
+
+    async fn answer_built(&self, built: &Arc<BuiltQuery>, reach: RowReach) -> Result<TileAnswer, QueryError> {
         // The route has checked the measures. In another zone they may read rows, which the caller itself may not.
-        let (rows, mut quality) = self.ask(select, &Arc::new(self.caller.for_dashboard())).await?;
+        let (rows, mut quality) = self.ask(built, &Arc::new(self.caller.for_dashboard())).await?;
         quality.affects_all_times |= reach == RowReach::AnyTime;
         // Without that list any decimal is taken for an amount, also a weight.
         if self.catalog.money().amounts.is_some() {
@@ -147,7 +153,9 @@ impl<'a> ReportRun<'a> {
     }
 
     pub async fn answer_to(&self, query: &TileQuery) -> Result<TileAnswer, QueryError> {
-        let answer = self.answer(query.select(), query.reach()).await;
+        let built =
+            query.request().map_or_else(|| Arc::new(BuiltQuery::new(query.select())), |it| self.built.query(it));
+        let answer = self.answer_built(&built, query.reach()).await;
         let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups()).flatten();
         let Some(top) = top else { return answer };
         Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(top, query.reach())).await? })
@@ -189,7 +197,7 @@ impl<'a> ReportRun<'a> {
                 false => Caller::clone(&self.caller),
             });
             for select in Vec::from_iter(ids).chunks(IDS_AT_ONCE).filter_map(|ids| table.query(ids)) {
-                if let Ok((rows, quality)) = self.ask(select, &caller).await
+                if let Ok((rows, quality)) = self.ask(&Arc::new(BuiltQuery::new(select)), &caller).await
                     && rows.num_rows() > 0
                 {
                     found.entry(source).or_default().extend(names::read(&rows));

@@ -27,7 +27,7 @@ from bench.sellers.peers import SETTINGS, ClickHousePeer, PostgresPeer
 from bench.sellers.sales import Sales
 from bench.sellers.shapes import SHAPES, Shape, write_lines
 from bench.sellers.visits import Figures
-from tests.checks.harness import RELEASE_BINARY, FailureError, proc_number, wait
+from tests.checks.harness import RELEASE_BINARY, proc_number, wait
 from tests.checks.machines import bucket
 from tests.checks.orders_file import in_new_process
 from tests.checks.sources.postgres import SOURCE, Postgres
@@ -74,8 +74,6 @@ class Run:
                 figures["cores for 50 lines a second"] = (cluster.cpu_seconds() - before) / 10
                 figures |= visits.one_by_one(self.shape, cluster.visit, cluster.cpu_seconds)
                 figures |= visits.at_once(self.shape, cluster.visit) if self.options.crowd else {}
-            if cluster.doubted:
-                raise FailureError(f"{cluster.doubted} dashboards were not exact")
             self.compare(cluster, sales)
             figures |= asyncio.run(visits.live(cluster, sales)) if self.options.crowd else {}
             peaks = [proc_number(process.pid, "VmHWM") for process in cluster.processes.values()]
@@ -151,6 +149,7 @@ def main() -> None:
         parser.error("--three-nodes, --clickhouse and --crowd are for the usual shape alone")
     enter_venv("bench-sellers", [*PACKAGES[: None if options.clickhouse else 1], "psycopg[binary]==3.3.11"])
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    has_bad = False
     for name in options.shape:
         runs = []
         for _ in range(options.runs):
@@ -158,6 +157,9 @@ def main() -> None:
                 runs.append(measure(options, SHAPES[name], Path(folder)))
         print(f"{name}, {options.rows:,} lines:")
         report(runs)
+        figures = (figure for run in runs for own in run.values() for figure in own.items())
+        has_bad |= any(value for what, value in figures if what.endswith(visits.BAD))
+    raise SystemExit(has_bad)
 
 
 if __name__ == "__main__":

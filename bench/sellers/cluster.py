@@ -1,13 +1,12 @@
 """holdfast as one process, or as three nodes and a bucket."""
 
 import random
-import threading
 import time
 from pathlib import Path
 from urllib.parse import urlencode
 
 from bench.sellers.shapes import RATES, Shape
-from tests.checks.harness import CSV, Client, FailureError, Json, Server, cpu_seconds, document, free_address
+from tests.checks.harness import CSV, Client, Json, Server, cpu_seconds, document, free_address
 from tests.checks.machines.bucket import Proxy
 
 # All requests come from one address, which is one client.
@@ -22,8 +21,6 @@ class Cluster(Server):
         super().__init__(binary, folder, ONE_CLIENT + shape.definitions() + more, patience=3_600)
         self.shape = shape
         self.nodes = [Client(it) for it in [self.address, *(free_address() for _ in self.masters[1:])]]
-        self.doubted = 0
-        self.counting = threading.Lock()
 
     def start_nodes(self) -> None:
         if not self.masters:
@@ -57,12 +54,8 @@ class Cluster(Server):
         return "/api/v1/dashboards/seller?" + urlencode({"span": f"{days}d", "key": self.shape.key(seller), **more})
 
     def tiles(self, seller: int, days: int, **more: str) -> list[Json]:
-        tiles: list[Json] = document(random.choice(self.nodes).request("GET", self.path(seller, days, **more)))["tiles"]
-        if problems := [tile["problem"] for tile in tiles if "problem" in tile]:
-            raise FailureError(f"a tile of seller {seller} fails: {problems[0]}")
-        with self.counting:
-            self.doubted += not all(tile["quality"]["exact"] for tile in tiles)
-        return tiles
+        return list(document(random.choice(self.nodes).request("GET", self.path(seller, days, **more)))["tiles"])
 
-    def visit(self, seller: int, days: int) -> None:
-        self.tiles(seller, days)
+    def visit(self, seller: int, days: int) -> bool:
+        """Is each tile there, and exact?"""
+        return all("problem" not in tile and tile["quality"]["exact"] for tile in self.tiles(seller, days))

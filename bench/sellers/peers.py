@@ -85,8 +85,9 @@ class PostgresPeer:
     def answers(self, seller: int, days: int) -> list[Rows]:
         return [self.connection.execute(sql).fetchall() for sql in queries(self.shape, "lines", seller, days)]
 
-    def visit(self, seller: int, days: int) -> None:
+    def visit(self, seller: int, days: int) -> bool:
         self.answers(seller, days)
+        return True
 
     def differences(self, seller: int, days: int, tiles: list[Any]) -> list[str]:
         """Between holdfast's tiles, by days, and these rows."""
@@ -126,6 +127,7 @@ class ClickHousePeer:
         self.session.query(f"create table lines ({columns}) engine {engine}")
         self.session.query(f"insert into lines select * from file('{file}', CSVWithNames)")
 
-    def visit(self, seller: int, days: int) -> None:
+    def visit(self, seller: int, days: int) -> bool:
         for sql in queries(self.shape, "lines final", seller, days):
             self.session.query(sql)
+        return True

@@ -15,7 +15,9 @@ from bench.sellers.sales import Sales
 from bench.sellers.shapes import Shape
 
 Figures = dict[str, float]
-Visit = Callable[[int, int], None]
+# Of a seller, for so many days. It says whether the dashboard was whole and exact.
+Visit = Callable[[int, int], bool]
+BAD = "dashboards with a tile that failed or was not exact"
 # Days, who looks, and how often. The first ones meet empty caches.
 ROUNDS = [
     (30, "first visits", 60),
@@ -37,7 +39,7 @@ AMOUNT = re.compile(rb'"value":"([\d.]+)"')
 
 def one_by_one(shape: Shape, visit: Visit, cpu_seconds: Callable[[], float]) -> Figures:
     """Processor time is net of what the system needs unasked."""
-    dice, figures = random.Random(1), Figures()
+    dice, figures = random.Random(1), {BAD: 0.0}
     for days, who, count in ROUNDS:
         before = cpu_seconds()
         time.sleep(2)
@@ -45,7 +47,7 @@ def one_by_one(shape: Shape, visit: Visit, cpu_seconds: Callable[[], float]) -> 
         before, began, times = cpu_seconds(), time.monotonic(), list[float]()
         while len(times) < count and time.monotonic() < began + LONGEST_ROUND_S:
             asked = time.monotonic()
-            visit(0 if who == "largest seller" else shape.some_seller(dice), days)
+            figures[BAD] += not visit(0 if who == "largest seller" else shape.some_seller(dice), days)
             times.append(time.monotonic() - asked)
         spent = cpu_seconds() - before - unasked * (time.monotonic() - began)
         figures[f"{days} days, {who}: median ms"] = 1000 * statistics.median(times)
@@ -56,16 +58,18 @@ def one_by_one(shape: Shape, visit: Visit, cpu_seconds: Callable[[], float]) -> 
 def at_once(shape: Shape, visit: Visit) -> Figures:
     began = time.monotonic()
 
-    def keep_asking(seed: int) -> int:
-        dice, count = random.Random(seed), 0
+    def keep_asking(seed: int) -> list[bool]:
+        dice, outcomes = random.Random(seed), []
         while time.monotonic() < began + CROWD_S:
-            visit(shape.some_seller(dice), 30)
-            count += 1
-        return count
+            outcomes.append(visit(shape.some_seller(dice), 30))
+        return outcomes
 
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        count = sum(pool.map(keep_asking, range(AT_ONCE)))
-    return {f"{AT_ONCE} sellers at once: dashboards a second": count / (time.monotonic() - began)}
+        outcomes = [outcome for own in pool.map(keep_asking, range(AT_ONCE)) for outcome in own]
+    return {
+        f"{AT_ONCE} sellers at once: good dashboards a second": sum(outcomes) / (time.monotonic() - began),
+        f"{AT_ONCE} sellers at once: {BAD}": outcomes.count(False),
+    }
 
 
 class LiveDashboard:

@@ -220,7 +220,9 @@ class Definitions:
             return self.combined(right, left)
         sign = self.dice.choice("+--//" if powers[0] == powers[1] else "//*")
         if self.dice.random() < 0.2:
-            number = self.dice.choice(["100", "0.5", "3"])
+            # To divide minor units by 100 is refused.
+            has_minor_units = any(it.is_in_minor_units for it in parts_of(left.formula))
+            number = self.dice.choice(["40" if has_minor_units else "100", "0.5", "3"])
             right, sign = Term(number, Fraction(number)), self.dice.choice("**//+")
         return Term(f"({left.text} {sign} {right.text})", Operation(left.formula, sign, right.formula))
 

@@ -413,7 +413,7 @@ impl<'a> Definer<'a> {
         match kind {
             None if source.columns.contains(&ColumnKind::MinorAmount) => {
                 return Err(format!(
-                    "it is unclear whether '{argument}' is in minor units. Leave out what divides by 100 or 1000, put a \
+                    "it is unclear whether '{argument}' is in minor units. Leave out what divides by a power of ten, put a \
                      share in parentheses as in `cents * (percent / 100)`, or name a view's column for it in [money]"
                 ));
             }

@@ -9,8 +9,8 @@ use sqlparser::ast::{BinaryOperator, Expr, Value};
 use crate::relational::trees::has_part;
 use crate::sql::rewrite::children;
 
-/// So many minor units make a whole one.
-const SCALES: [f64; 2] = [100.0, 1000.0];
+/// So many minor units make a whole one, at least.
+const LEAST_SCALE: f64 = 100.0;
 /// Products of choices multiply them.
 const MOST_FACTORS: usize = 64;
 
@@ -28,8 +28,10 @@ pub fn may_be_scale(expr: &Expr) -> bool {
     (has_choice || !has_names(expr)) && factors(expr).into_iter().any(|it| is_scale(it) || is_scale(it.recip()))
 }
 
+/// A larger power of ten may have the scale in it, as for sales in thousands.
 fn is_scale(factor: f64) -> bool {
-    SCALES.iter().any(|scale| (factor.abs() / scale - 1.0).abs() < 1e-9)
+    let digits = factor.abs().log10();
+    digits.round() >= LEAST_SCALE.log10() && (digits - digits.round()).abs() < 1e-9
 }
 
 fn has_names(expr: &Expr) -> bool {
@@ -75,9 +77,9 @@ fn combined(left: &Expr, right: &Expr, operation: fn(f64, f64) -> f64) -> Vec<f6
 fn of_call(name: &str, arguments: &[Vec<f64>]) -> Vec<f64> {
     match (name, arguments) {
         ("power" | "pow", [base, _]) if base.contains(&10.0) || base.contains(&0.1) => {
-            vec![SCALES[0], SCALES[0].recip()]
+            vec![LEAST_SCALE, LEAST_SCALE.recip()]
         }
-        ("minor_unit", _) => vec![SCALES[0].recip()],
+        ("minor_unit", _) => vec![LEAST_SCALE.recip()],
         ("if", [_, choices @ ..]) | ("coalesce" | "ifnull" | "greatest" | "least", choices) => choices.concat(),
         ("nullif" | "round" | "abs" | "floor" | "ceil", [first, ..]) => first.clone(),
         _ => vec![1.0],
@@ -98,6 +100,8 @@ mod tests {
             "0.01 * quantity * cents",
             "cents * 3 / 100",
             "cents / 10 / 10",
+            "cents / 1e5",
+            "cents * 2.9 / 10000",
             "cents * (1.0 / 100)",
             "cents / nullif(cast('100' as int), 0)",
             "cents / case when currency = 'JPY' then 1 else 100 end",

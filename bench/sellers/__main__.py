@@ -1,6 +1,6 @@
 """Measures what sellers get: nine tiles over their order lines, beside six queries on a plain table in PostgreSQL.
 
-    python3 -m bench.sellers BINARY [--shape NAME]… [--three-nodes] [--clickhouse] [--crowd]
+    python3 -m bench.sellers BINARY [--shape NAME]… [--three-nodes] [--clickhouse] [--concurrent]
 
 The systems take turns. While holdfast is asked, 50 lines a second arrive; the peers get none meanwhile. In the end
 holdfast's figures are compared with PostgreSQL's. The exit code is 0 if they are equal, and every tile was exact.
@@ -54,7 +54,7 @@ class Run:
         self.postgres.load(self.file)
         figures = {LOAD: self.postgres.cpu_seconds()}
         figures |= visits.one_by_one(self.shape, self.postgres.visit, self.postgres.cpu_seconds)
-        return figures | (visits.at_once(self.shape, self.postgres.visit) if self.options.crowd else {})
+        return figures | (visits.at_once(self.shape, self.postgres.visit) if self.options.concurrent else {})
 
     def of_holdfast(self, folder: Path, proxy: bucket.Proxy | None) -> Figures:
         more = f'[node]\nmemory = "{self.options.memory}"\n' if self.options.memory else ""
@@ -73,9 +73,9 @@ class Run:
                 time.sleep(10)
                 figures["cores for 50 lines a second"] = (cluster.cpu_seconds() - before) / 10
                 figures |= visits.one_by_one(self.shape, cluster.visit, cluster.cpu_seconds)
-                figures |= visits.at_once(self.shape, cluster.visit) if self.options.crowd else {}
+                figures |= visits.at_once(self.shape, cluster.visit) if self.options.concurrent else {}
             self.compare(cluster, sales)
-            figures |= asyncio.run(visits.live(cluster, sales)) if self.options.crowd else {}
+            figures |= asyncio.run(visits.live(cluster, sales)) if self.options.concurrent else {}
             peaks = [proc_number(process.pid, "VmHWM") for process in cluster.processes.values()]
             return figures | {"peak memory of a node, MiB": max(peaks) / 1024}
 
@@ -142,11 +142,11 @@ def main() -> None:
     parser.add_argument("--memory", help="[node] memory, such as 2GiB")
     parser.add_argument("--three-nodes", action="store_true", help="also with a bucket that is 30 ms away")
     parser.add_argument("--clickhouse", action="store_true", help="also beside one sorted table in ClickHouse")
-    parser.add_argument("--crowd", action="store_true", help="also 64 sellers at once, and 2,000 live dashboards")
+    parser.add_argument("--concurrent", action="store_true", help="also 64 sellers at once, and 2,000 live dashboards")
     options = parser.parse_args()
     options.shape = options.shape or ["usual"]
-    if options.shape != ["usual"] and (options.three_nodes or options.clickhouse or options.crowd):
-        parser.error("--three-nodes, --clickhouse and --crowd are for the usual shape alone")
+    if options.shape != ["usual"] and (options.three_nodes or options.clickhouse or options.concurrent):
+        parser.error("--three-nodes, --clickhouse and --concurrent are for the usual shape alone")
     enter_venv("bench-sellers", [*PACKAGES[: None if options.clickhouse else 1], "psycopg[binary]==3.3.11"])
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     has_bad = False

@@ -29,7 +29,7 @@ ROUNDS = [
 ]
 LONGEST_ROUND_S = 20
 AT_ONCE = 64
-CROWD_S = 10
+AT_ONCE_S = 10
 LIVE_DASHBOARDS = 2_000
 LIVE_SALES = 500
 LIVE_S = 20
@@ -60,7 +60,7 @@ def at_once(shape: Shape, visit: Visit) -> Figures:
 
     def keep_asking(seed: int) -> list[bool]:
         dice, outcomes = random.Random(seed), []
-        while time.monotonic() < began + CROWD_S:
+        while time.monotonic() < began + AT_ONCE_S:
             outcomes.append(visit(shape.some_seller(dice), 30))
         return outcomes
 

@@ -102,6 +102,7 @@ mod tests {
     const SHOP: &str = r#"
         [[table]]
         name = "sales"
+        key = []
         partition_by = "seller"
         time = "at"
         columns = { seller = "int", at = "timestamp" }

@@ -355,10 +355,20 @@ fn a_name_behind_its_table_is_the_column_and_never_an_alias() {
 fn i6_aggregates_that_each_keep_the_stored_texts_end_at_the_limit() {
     let rows: Vec<Row> = (0..1_000).map(|n| row(0, 1, &format!("{n:01000}"), n, 1)).collect();
     let distinct = |count| {
-        let calls: Vec<_> =
-            (0..count).map(|n| format!("count(distinct channel) filter (where orders >= {n})")).collect();
+        let calls: Vec<_> = (0..count).map(|n| format!("count(distinct concat(channel, '{n}'))")).collect();
         run(&format!("select {} from gmv_hour", calls.join(", ")), &rows, 1_000).map(|found| ints(&found, 0))
     };
     assert_eq!(distinct(1), Ok(vec![Some(1_000)]));
     assert_eq!(distinct(9), Err(QueryError::WorkMemory(MAX_GROUPED_BYTES)));
+}
+
+#[test]
+fn i6_distinct_counts_of_one_column_keep_its_texts_once_and_within_the_limit() {
+    let distinct = |texts: i64| {
+        let rows: Vec<Row> = (0..texts).map(|n| row(0, 1, &format!("{n:01000}"), n, 1)).collect();
+        let calls = Vec::from_iter((0..9).map(|n| format!("count(distinct channel) filter (where orders >= {n})")));
+        run(&format!("select {} from gmv_hour", calls.join(", ")), &rows, 1_000).map(|found| ints(&found, 8))
+    };
+    assert_eq!(distinct(1_000), Ok(vec![Some(992)]));
+    assert_eq!(distinct(5_000), Err(QueryError::WorkMemory(MAX_GROUPED_BYTES)));
 }

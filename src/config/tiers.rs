@@ -101,6 +101,8 @@ pub struct ColdTier {
     pub policy: TierPolicy,
     /// For files read recently.
     pub memory: ByteSize,
+    /// For a slave's copies of a service's files.
+    pub disk: ByteSize,
     /// Where a service is.
     pub url: String,
     /// Where an Elasticsearch is that shows all rows as documents, beside HBase.

@@ -44,6 +44,9 @@ pub const ARCHIVE_AT: u16 = 72;
 /// Subscriptions ask a partition's owner which partition keys have changed.
 pub const CHANGED_KEYS: u16 = 12;
 
+/// Queries ask a partition's owner for its copies of cold's files.
+pub const COLD_COPIES: u16 = 13;
+
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 

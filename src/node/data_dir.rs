@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::info;
 
+use super::cold_copies::COPIES_FOLDER;
 use super::record_store;
 
 /// Stored in the state file; a build with a lower number refuses the folder. It rises with the cluster version, so a node can go back
@@ -45,8 +46,20 @@ const BEFORE_CHECKSUM: &str = "{\n  \"checksum\": \"";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
-const OWN_FOLDERS: [&str; 11] =
-    ["mq", "kv", "hot", COLD_FOLDER, WAS_MARKED, "master", "spool", "key-cache", "query-log", "alerts", JOIN_FOLDER];
+const OWN_FOLDERS: [&str; 12] = [
+    "mq",
+    "kv",
+    "hot",
+    COLD_FOLDER,
+    COPIES_FOLDER,
+    WAS_MARKED,
+    "master",
+    "spool",
+    "key-cache",
+    "query-log",
+    "alerts",
+    JOIN_FOLDER,
+];
 
 /// Why a folder cannot be used.
 #[derive(Debug, Error)]

@@ -43,6 +43,8 @@ pub enum NodeError {
     External(#[from] ExternalError),
     #[error("cannot use the slave's folders 'spool' and 'key-cache' in {}: {source}", folder.display())]
     Spool { folder: PathBuf, source: io::Error },
+    #[error("cannot empty and use {}, which holds only copies of cold's files: {source}", folder.display())]
+    ColdCopies { folder: PathBuf, source: io::Error },
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
     #[error("the system has no source of randomness: {0}")]

@@ -6,6 +6,7 @@
 mod backups;
 mod captures;
 mod cluster;
+mod cold_copies;
 mod configured_sources;
 mod credentials;
 mod data_dir;

@@ -33,6 +33,7 @@ use holdfast_rpc::{commit_reads_service, copy_service, state_service, without_ow
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
+use holdfast_tiers::cold::embedded_shelf::Shelf;
 use holdfast_tiers::remote::client::RemoteStore;
 use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
 use tokio::net::{TcpListener, TcpSocket};
@@ -41,6 +42,7 @@ use tracing::info;
 
 use super::captures::Captures;
 use super::cluster::{ClusterKnowledge, OperatorRequests};
+use super::cold_copies::{COPIES_FOLDER, ColdCopies};
 use super::credentials::NodeCredentials;
 use super::definitions::NodeDefinitions;
 use super::erasure::{self, ErasureParts, NodeErasure};
@@ -75,6 +77,8 @@ struct StartingNode {
     captures: Option<Captures>,
     source_probes: Option<Arc<SourceProbes>>,
     tiers: Tiers,
+    /// If cold is a service.
+    cold_copies: Option<ColdCopies>,
     router: TaskRouter,
     directories: DirectoryWatch,
     net: Arc<TcpNet>,
@@ -194,6 +198,15 @@ impl StartingNode {
         let find_store = router.peers.find_store(directories.clone());
         let store = RemoteStore::new(find_store, config.tiers.remote.clone(), config.net.body);
         let tiers = Tiers::open(&store, data.path(), deps, &identity.roles).await?;
+        let cold_copies = match tiers.services().cold {
+            Some(cold) => {
+                let folder = data.path().join(COPIES_FOLDER);
+                let shelf = Shelf::for_cache(&folder, config.tiers.cold.disk.0);
+                let shelf = shelf.map_err(|source| NodeError::ColdCopies { folder, source })?;
+                Some(ColdCopies::new(cold, shelf, router.clone()))
+            }
+            None => None,
+        };
         let captures = match identity.has(Role::Capture) {
             true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
             false => None,
@@ -226,6 +239,7 @@ impl StartingNode {
             sources,
             captures,
             tiers,
+            cold_copies,
             router,
             directories,
             net,
@@ -288,6 +302,7 @@ impl StartingNode {
             handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
             handlers.insert(service::LAST_SNAPSHOT, standby_service::handler(roles.local_partitions.clone()));
             handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
+            handlers.extend(self.cold_copies.iter().map(|copies| (service::COLD_COPIES, copies.handler())));
             let stand_in = LocalTiers { kv: roles.kv_routes.store.clone(), ..tiers.local() };
             let server =
                 TierServer::start(stand_in, config.store.clone(), config.net.body).map_err(NodeError::Thread)?;
@@ -406,6 +421,7 @@ impl StartingNode {
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
             actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
+        tasks.extend(self.cold_copies.clone().map(|copies| actix_web::rt::spawn(copies.follow_directories())));
         tasks.extend(self.source_probes.clone().map(|probes| actix_web::rt::spawn(probes.run())));
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());

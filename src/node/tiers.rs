@@ -206,7 +206,7 @@ impl Tiers {
         if let Some(cold) = self.own_cold(is_slave) {
             try_join_all(partitions.iter().map(|partition| cold.purge(*partition))).await?;
         }
-        self.embedded.cold.iter().chain(&self.services.cold).for_each(|cold| cold.forget_files());
+        try_join_all(self.embedded.cold.iter().chain(&self.services.cold).map(|cold| cold.forget_files())).await?;
         self.store.iter().try_for_each(|store| store.check_removed())?;
         self.embedded().purge().await
     }

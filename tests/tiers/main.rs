@@ -9,6 +9,7 @@ mod answers;
 mod cache;
 mod cache_redis;
 mod cold;
+mod cold_copies;
 mod cold_damage;
 mod cold_hbase;
 mod cold_owner;

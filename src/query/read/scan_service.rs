@@ -210,7 +210,7 @@ impl BlockReader {
     }
 
     async fn fetch(&self, partition: PartitionId, name: Arc<str>) -> Result<Bytes, FileError> {
-        self.cold.file(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))
+        self.cold.file_or_copy(partition, name.clone()).await?.ok_or_else(|| FileError::missing(&name))
     }
 }
 

@@ -4,10 +4,9 @@
 //! Invariant: a put that returned `Ok` is durable, in the store or on this disk. A file leaves the disk only once the store has it, or
 //! nobody needs it. Waiting files and cached ones each have a limit.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -15,14 +14,10 @@ use futures::FutureExt;
 use futures::future::join_all;
 use holdfast_model::id::PartitionId;
 use holdfast_runtime::durable;
-use holdfast_runtime::locks::lock;
 use holdfast_tiers::cold::PartitionFiles;
-use holdfast_tiers::cold::file_store::FileStore;
-use holdfast_tiers::cold::parquet_folder::ObjectFolder;
+use holdfast_tiers::cold::embedded_shelf::{FileId, Shelf};
 use holdfast_tiers::cold::parquet_objects::unavailable;
 use holdfast_tiers::{TierError, TierFuture};
-use object_store::local::LocalFileSystem;
-use object_store::memory::InMemory;
 
 use crate::file_names::KEY_FILE;
 
@@ -30,8 +25,6 @@ use crate::file_names::KEY_FILE;
 const MOVES: usize = 8;
 /// A file is fetched for the cache only if this much room is free. Otherwise lookups all over a large index would each fetch a whole file.
 const FETCH_ROOM: u64 = 16 << 20;
-
-type FileId = (PartitionId, Arc<str>);
 
 /// In bytes.
 #[derive(Debug, Clone, Copy)]
@@ -45,95 +38,6 @@ pub struct Spool {
     cached: Shelf,
     /// Held while files move or are removed: one that was removed must not arrive afterwards.
     moving: futures::lock::Mutex<()>,
-}
-
-/// A folder with a limit.
-struct Shelf {
-    store: Box<dyn FileStore>,
-    limit: u64,
-    content: Mutex<ShelfContent>,
-}
-
-#[derive(Default)]
-struct ShelfContent {
-    /// The size of each, and when it was last used.
-    files: BTreeMap<FileId, (u64, u64)>,
-    bytes: u64,
-    uses: u64,
-}
-
-/// As in the store's folder `archive`, so that an operator can copy files there.
-fn path((partition, name): &FileId) -> String {
-    format!("partition={partition}/{name}")
-}
-
-impl Shelf {
-    fn new(store: impl FileStore + 'static, limit: u64) -> Self {
-        Self { store: Box::new(store), limit, content: Mutex::default() }
-    }
-
-    fn in_folder(folder: &Path, limit: u64, is_durable: bool) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let store = LocalFileSystem::new_with_prefix(folder).map_err(io::Error::other)?.with_fsync(is_durable);
-        Ok(Self::new(ObjectFolder::new(store, None), limit))
-    }
-
-    fn room(&self) -> u64 {
-        self.limit.saturating_sub(lock(&self.content).bytes)
-    }
-
-    fn note(&self, id: FileId, bytes: u64) {
-        let mut content = lock(&self.content);
-        content.uses += 1;
-        let entry = (bytes, content.uses);
-        let before = content.files.insert(id, entry).map_or(0, |(bytes, _)| bytes);
-        content.bytes = content.bytes + bytes - before;
-    }
-
-    async fn put(&self, id: FileId, bytes: Bytes) -> Result<(), TierError> {
-        let size = bytes.len() as u64;
-        self.store.put(&path(&id), bytes).await?;
-        self.note(id, size);
-        Ok(())
-    }
-
-    /// `part`: `None` for all of it. Gives `None` also if the disk fails: the store may have the file.
-    async fn get(&self, id: &FileId, part: Option<Range<u64>>) -> Option<Bytes> {
-        {
-            let content = &mut *lock(&self.content);
-            content.uses += 1;
-            content.files.get_mut(id)?.1 = content.uses;
-        }
-        let path = path(id);
-        let read = match part {
-            Some(part) => self.store.get_part(&path, part).await,
-            None => self.store.get(&path).await,
-        };
-        read.ok().flatten()
-    }
-
-    async fn remove(&self, id: &FileId) -> Result<(), TierError> {
-        if lock(&self.content).files.contains_key(id) {
-            self.store.remove(&path(id)).await?;
-            let mut content = lock(&self.content);
-            content.bytes -= content.files.remove(id).map_or(0, |(bytes, _)| bytes);
-        }
-        Ok(())
-    }
-
-    /// The least recently used ones.
-    fn oldest(&self, most: usize) -> Vec<FileId> {
-        let content = lock(&self.content);
-        let mut files: Vec<_> = content.files.iter().map(|(id, (_, used))| (*used, id)).collect();
-        files.sort_unstable();
-        files.into_iter().take(most).map(|(_, id)| id.clone()).collect()
-    }
-
-    fn of(&self, partition: PartitionId) -> Vec<FileId> {
-        let content = lock(&self.content);
-        let from = content.files.range((partition, Arc::from(""))..).map(|(id, _)| id);
-        from.take_while(|id| id.0 == partition).cloned().collect()
-    }
 }
 
 /// The files that earlier processes have left in this folder, with their sizes.
@@ -161,13 +65,9 @@ fn find_waiting(folder: &Path) -> io::Result<Vec<(FileId, u64)>> {
 impl Spool {
     /// `data`: the node's data folder.
     pub fn open(data: &Path, limits: SpoolLimits) -> io::Result<Self> {
-        let (waiting_folder, cache_folder) = (data.join("spool"), data.join("key-cache"));
-        // The cache is not synced, so nothing of an earlier process is trusted.
-        if cache_folder.exists() {
-            fs::remove_dir_all(&cache_folder)?;
-        }
-        let waiting = Shelf::in_folder(&waiting_folder, limits.waiting, true)?;
-        let cached = Shelf::in_folder(&cache_folder, limits.cached, false)?;
+        let waiting_folder = data.join("spool");
+        let waiting = Shelf::durable(&waiting_folder, limits.waiting)?;
+        let cached = Shelf::for_cache(&data.join("key-cache"), limits.cached)?;
         durable::sync_dir(data)?;
         find_waiting(&waiting_folder)?.into_iter().for_each(|(id, bytes)| waiting.note(id, bytes));
         Ok(Self { waiting, cached, moving: Default::default() })
@@ -175,8 +75,11 @@ impl Spool {
 
     /// For tests and the simulator.
     pub fn in_memory(limits: SpoolLimits) -> Self {
-        let shelf = |limit| Shelf::new(ObjectFolder::new(InMemory::new(), None), limit);
-        Self { waiting: shelf(limits.waiting), cached: shelf(limits.cached), moving: Default::default() }
+        Self {
+            waiting: Shelf::in_memory(limits.waiting),
+            cached: Shelf::in_memory(limits.cached),
+            moving: Default::default(),
+        }
     }
 
     /// The store, with this disk before it.
@@ -186,22 +89,19 @@ impl Spool {
 
     /// Do files of this partition wait for the store?
     pub fn has_files_of(&self, partition: PartitionId) -> bool {
-        let content = lock(&self.waiting.content);
-        content.files.range((partition, Arc::from(""))..).next().is_some_and(|(id, _)| id.0 == partition)
+        self.waiting.has_files_of(partition)
     }
 
     pub fn waiting_bytes(&self) -> u64 {
-        lock(&self.waiting.content).bytes
+        self.waiting.bytes()
     }
 
     /// Moves some files to the store; gives how many. They need not be of partitions that this process still computes.
     pub async fn move_some(&self, store: &dyn PartitionFiles) -> Result<usize, TierError> {
         let _moving = self.moving.lock().await;
         let move_one = async |id: FileId| {
-            // A file that fails goes to the end of the line.
-            let size = lock(&self.waiting.content).files.get(&id).map(|(bytes, _)| *bytes);
-            size.into_iter().for_each(|size| self.waiting.note(id.clone(), size));
-            if let Some(bytes) = self.waiting.store.get(&path(&id)).await? {
+            // A file that fails goes to the end of the line, since this counts as a use.
+            if let Some(bytes) = self.waiting.get(&id, None).await? {
                 store.put_file(id.0, id.1.clone(), bytes).await?;
             }
             self.waiting.remove(&id).await
@@ -225,23 +125,16 @@ impl Spool {
 
     /// A cache may fail: the store has the file.
     async fn cache(&self, id: FileId, bytes: Bytes) {
-        let size = bytes.len() as u64;
-        if !id.1.ends_with(KEY_FILE) || size > self.cached.limit {
-            return;
+        if id.1.ends_with(KEY_FILE) {
+            let _ = self.cached.put_evicting(id, bytes).await;
         }
-        while self.cached.room() < size {
-            let Some(oldest) = self.cached.oldest(1).pop() else { return };
-            if self.cached.remove(&oldest).await.is_err() {
-                return;
-            }
-        }
-        let _ = self.cached.put(id, bytes).await;
     }
 
+    /// `part`: `None` for all of it. Gives `None` also if the disk fails: the store may have the file.
     async fn get(&self, id: &FileId, part: Option<Range<u64>>) -> Option<Bytes> {
         match self.waiting.get(id, part.clone()).await {
-            None => self.cached.get(id, part).await,
-            found => found,
+            Ok(Some(found)) => Some(found),
+            _ => self.cached.get(id, part).await.ok().flatten(),
         }
     }
 }

@@ -17,10 +17,12 @@ pub mod elasticsearch_documents;
 pub mod elasticsearch_indices;
 pub mod embedded;
 pub mod embedded_files;
+pub mod embedded_shelf;
 pub mod file_index;
 pub mod file_store;
 mod file_totals;
 pub mod hbase;
+pub mod parquet_copies;
 pub mod parquet_documents;
 pub mod parquet_file;
 pub mod parquet_folder;
@@ -86,6 +88,11 @@ pub trait Cold: PartitionFiles {
     fn write(&self, partition: PartitionId, write: SinkWrite) -> TierFuture<'_, ()>;
 
     fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead>;
+
+    /// As `file`, for a query. It may come from a copy, so it does not show that the store has the file.
+    fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        self.file(partition, name)
+    }
 
     /// As `Sink::define`.
     fn define(&self, _: &Catalog) {}

@@ -10,20 +10,23 @@
 //! that is put counts only if there is no higher one.
 
 use std::ops::Range;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use futures::stream::{self, StreamExt};
 use holdfast_model::block::Day;
 use holdfast_model::codec::{self, CodecError};
-use holdfast_model::id::PartitionId;
+use holdfast_model::id::{PartitionId, Tip};
 use holdfast_runtime::locks::{read, write};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::{debug, warn};
 
 use super::TIER;
 use super::file_index::FileEntry;
 use super::file_store::{FileStore, ListedFile};
+use super::parquet_copies::{FileCopies, WantedCopy};
 use super::parquet_read::DecodedFiles;
 use super::root::Root;
 use crate::TierError;
@@ -56,6 +59,7 @@ pub struct Objects {
     partitions: Vec<Partition>,
     recent: ShardedCache<String, Bytes>,
     pub(super) decoded: DecodedFiles,
+    pub(super) copies: OnceLock<Arc<FileCopies>>,
 }
 
 #[derive(Default)]
@@ -67,10 +71,17 @@ struct Partition {
 }
 
 /// A root and its number; zero: there is none yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct NumberedRoot {
     pub number: u64,
     pub root: Root,
+}
+
+impl NumberedRoot {
+    /// That of its record.
+    pub fn version(&self) -> Option<Tip> {
+        self.root.state.record.as_ref().map(|record| record.version)
+    }
 }
 
 /// What became of a root that was put.
@@ -122,6 +133,7 @@ impl Objects {
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             recent: ShardedCache::new(undecoded_bytes),
             decoded: DecodedFiles::new(options.memory_bytes - undecoded_bytes, options.workers),
+            copies: OnceLock::new(),
         }
     }
 
@@ -145,12 +157,16 @@ impl Objects {
     }
 
     /// A file of results, if it is as it was written.
-    pub async fn file(&self, path: &str, file: &FileEntry) -> Result<Bytes, ReadError> {
+    pub async fn file(&self, partition: PartitionId, path: &str, file: &FileEntry) -> Result<Bytes, ReadError> {
         let path = path.to_owned();
         if let Some(bytes) = self.recent.get(&path) {
             return Ok(bytes);
         }
-        let Some(bytes) = self.store.get(&path).await? else { return Err(ReadError::Gone(path)) };
+        let found = match file.has_checksum() {
+            true => self.read_or_copy(partition, &path, |bytes| file.verify(bytes).is_ok()).await?,
+            false => self.read(&path).await?,
+        };
+        let Some(bytes) = found else { return Err(ReadError::Gone(path)) };
         if let Err(error) = file.verify(&bytes) {
             return Err(ReadError::Damaged(path, error));
         }
@@ -163,6 +179,28 @@ impl Objects {
         self.store.get(path).await
     }
 
+    /// As `read`, but a copy that is whole will do.
+    pub async fn read_or_copy(
+        &self,
+        partition: PartitionId,
+        path: &str,
+        is_whole: impl Fn(&Bytes) -> bool,
+    ) -> Result<Option<Bytes>, TierError> {
+        match self.copies.get() {
+            Some(copies) => copies.get(&*self.store, (partition, path.into()), is_whole).await,
+            None => self.read(path).await,
+        }
+    }
+
+    /// For a node that takes this one for the partition's owner.
+    pub async fn copy(&self, partition: PartitionId, wanted: WantedCopy) -> Option<Bytes> {
+        let known = read(&self.partitions.get(usize::from(partition.0))?.known).clone();
+        match wanted {
+            WantedCopy::Root => Some(codec::encode(&*known?).into()),
+            WantedCopy::File(path) => self.copies.get()?.serve(&*self.store, (partition, path.into())).await,
+        }
+    }
+
     /// A part of a file, without keeping it in memory.
     pub async fn read_part(&self, path: &str, part: Range<u64>) -> Result<Option<Bytes>, TierError> {
         self.store.get_part(path, part).await
@@ -170,6 +208,14 @@ impl Objects {
 
     pub async fn put(&self, path: &str, bytes: Bytes) -> Result<(), TierError> {
         self.store.put(path, bytes).await
+    }
+
+    /// Of a file with a checksum in its name, which queries may read.
+    pub async fn put_and_copy(&self, partition: PartitionId, path: &str, bytes: Bytes) -> Result<(), TierError> {
+        match self.copies.get() {
+            Some(copies) => copies.put(&*self.store, (partition, path.into()), bytes).await,
+            None => self.put(path, bytes).await,
+        }
     }
 
     /// All files and roots of a partition.
@@ -187,23 +233,50 @@ impl Objects {
     }
 
     /// Tries all, and gives the first failure.
-    pub async fn remove(&self, paths: Vec<String>) -> Result<(), TierError> {
+    pub async fn remove(&self, partition: PartitionId, paths: Vec<String>) -> Result<(), TierError> {
+        if let Some(copies) = self.copies.get() {
+            copies.discard(paths.iter().map(|path| (partition, path.as_str().into())).collect()).await;
+        }
         let removals = stream::iter(paths).map(|path| async move { self.store.remove(&path).await });
         removals.buffer_unordered(REQUESTS).collect::<Vec<_>>().await.into_iter().collect()
     }
 
     /// Removes files of results. One that stays is found again when the partition has a new owner.
-    pub async fn discard(&self, paths: Vec<String>) {
-        if let Err(error) = self.remove(paths).await {
+    pub async fn discard(&self, partition: PartitionId, paths: Vec<String>) {
+        if let Err(error) = self.remove(partition, paths).await {
             debug!(%error, "cannot remove a file of the cold tier");
         }
     }
 
+    /// The root of this version, which the partition's owner has named; else the newest.
+    pub async fn root_of(&self, partition: PartitionId, version: Tip) -> Result<Arc<NumberedRoot>, TierError> {
+        let is_it = |root: &NumberedRoot| root.version() == Some(version);
+        if let Some(known) = read(&self.partition(partition).known).clone().filter(|known| is_it(known)) {
+            return Ok(known);
+        }
+        let found = async {
+            let copy = OptionFuture::from(self.copies.get().map(|copies| copies.owners_root(partition))).await;
+            match copy.flatten().and_then(|bytes| codec::decode("root", &bytes).ok()).filter(is_it) {
+                Some(root) => Ok(root),
+                None => self.fetch(partition).await,
+            }
+        };
+        self.remember(partition, found).await
+    }
+
     /// Reads the newest root, and remembers it.
     pub async fn load(&self, partition: PartitionId) -> Result<Arc<NumberedRoot>, TierError> {
+        self.remember(partition, self.fetch(partition)).await
+    }
+
+    async fn remember(
+        &self,
+        partition: PartitionId,
+        found: impl Future<Output = Result<NumberedRoot, TierError>>,
+    ) -> Result<Arc<NumberedRoot>, TierError> {
         let number = |known: &Option<Arc<NumberedRoot>>| known.as_ref().map(|known| known.number);
         let before = number(&read(&self.partition(partition).known));
-        let found = Arc::new(self.fetch(partition).await?);
+        let found = Arc::new(found.await?);
         let mut known = write(&self.partition(partition).known);
         // A write may have put a newer one meanwhile. Otherwise a lower number means that the store has lost roots.
         if number(&known) == before || number(&known) < Some(found.number) {

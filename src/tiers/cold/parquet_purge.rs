@@ -22,7 +22,7 @@ impl ParquetStore {
             Some(number) => number < newest.number,
             None => made_by(path).is_some_and(|made| made.0 <= newest.root.state.tip && !named.contains(&made)),
         };
-        self.objects.remove(listed.into_iter().map(|file| file.path).filter(is_left).collect()).await
+        self.objects.remove(partition, listed.into_iter().map(|file| file.path).filter(is_left).collect()).await
     }
 
     /// The version that the partition's documents are on their way to; `None`: they show its files, or there are none.

@@ -21,6 +21,7 @@ use tracing::warn;
 
 use super::file_index::FileEntry;
 use super::file_store::FileStore;
+use super::parquet_copies::{FileCopies, WantedCopy};
 use super::parquet_documents::DocumentMirror;
 use super::parquet_folder::ObjectFolder;
 use super::parquet_objects::{
@@ -30,6 +31,7 @@ use super::parquet_objects::{
 use super::parquet_read::FilesRead;
 use super::root::{DocumentState, DocumentsNote, Root};
 use super::{Cold, ColdQuery, ColdRead, PartitionFiles};
+use crate::archive::checksum_in;
 use crate::metric_tables::MetricTables;
 use crate::{SinkHead, SinkWrite, TierError, TierFuture, TierUsage};
 
@@ -96,7 +98,7 @@ impl ParquetStore {
     /// A file's path and its checked bytes.
     pub(super) async fn content(&self, partition: PartitionId, file: &FileEntry) -> Result<(String, Bytes), ReadError> {
         let path = file_path(partition, &self.table(file.table)?.name, file);
-        let bytes = self.objects.file(&path, file).await?;
+        let bytes = self.objects.file(partition, &path, file).await?;
         Ok((path, bytes))
     }
 
@@ -134,16 +136,16 @@ impl ParquetStore {
 
     async fn read_now(&self, partition: PartitionId, query: ColdQuery) -> Result<ColdRead, TierError> {
         let expected = query.newer.as_ref().map(|newer| newer.than);
-        let version = |root: &NumberedRoot| root.root.state.record.as_ref().map(|record| record.version);
-        let mut known = self.objects.known(partition).await?;
-        // Another process may have written since. If the owner says what there is, that need not be asked.
-        if self.objects.options.is_shared && (expected.is_none() || version(&known) != expected) {
-            known = self.objects.load(partition).await?;
-        }
+        let mut known = match expected {
+            _ if !self.objects.options.is_shared => self.objects.known(partition).await?,
+            Some(version) => self.objects.root_of(partition, version).await?,
+            // Another process may have written since.
+            None => self.objects.load(partition).await?,
+        };
         for _ in 0..READ_ATTEMPTS {
             // By other rules of the time zone, this process would take rows for those of another day.
             let record = known.root.state.record.clone().filter(|record| record.is_cut_by(self.calendar.mark()));
-            if record.is_none() || expected.is_some_and(|expected| version(&known) != Some(expected)) {
+            if record.is_none() || expected.is_some_and(|expected| known.version() != Some(expected)) {
                 return Ok(ColdRead { record, rows: Vec::new() });
             }
             let error = match FilesRead::rows(self, partition, &known.root, &query).await {
@@ -162,9 +164,23 @@ impl ParquetStore {
         Err(unavailable("its files change too fast to be read"))
     }
 
-    /// Drops what memory has of files: they may hold rows of a key that is erased.
-    pub fn forget_files(&self) {
+    /// From now on. Only the first call counts.
+    pub fn use_copies(&self, copies: Arc<FileCopies>) {
+        self.objects.copies.get_or_init(|| copies);
+    }
+
+    /// For another node.
+    pub async fn copy(&self, partition: PartitionId, wanted: WantedCopy) -> Option<Bytes> {
+        self.objects.copy(partition, wanted).await
+    }
+
+    /// Drops what memory and this node's disk have of files: they may hold rows of a key that is erased.
+    pub async fn forget_files(&self) -> Result<(), TierError> {
+        if let Some(copies) = self.objects.copies.get() {
+            copies.purge().await?;
+        }
         self.objects.forget_files();
+        Ok(())
     }
 }
 
@@ -181,6 +197,12 @@ impl Cold for ParquetStore {
         self.read_now(partition, query).boxed()
     }
 
+    fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        let Some(checksum) = checksum_in(&name) else { return self.file(partition, name) };
+        let is_whole = move |bytes: &Bytes| crc32fast::hash(bytes) == checksum;
+        async move { self.objects.read_or_copy(partition, &archive_path(partition, &name)?, is_whole).await }.boxed()
+    }
+
     fn define(&self, catalog: &Catalog) {
         self.tables.define(defined(catalog));
         if let Some(mirror) = &self.mirror {
@@ -191,7 +213,14 @@ impl Cold for ParquetStore {
 
 impl PartitionFiles for ParquetStore {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
-        async move { self.objects.put(&archive_path(partition, &name)?, bytes).await }.boxed()
+        async move {
+            let path = archive_path(partition, &name)?;
+            match checksum_in(&name) {
+                Some(_) => self.objects.put_and_copy(partition, &path, bytes).await,
+                None => self.objects.put(&path, bytes).await,
+            }
+        }
+        .boxed()
     }
 
     fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
@@ -205,7 +234,7 @@ impl PartitionFiles for ParquetStore {
     fn remove_files(&self, partition: PartitionId, names: Vec<Arc<str>>) -> TierFuture<'_, ()> {
         async move {
             let paths = names.iter().map(|name| archive_path(partition, name)).collect::<Result<_, _>>()?;
-            self.objects.remove(paths).await
+            self.objects.remove(partition, paths).await
         }
         .boxed()
     }

@@ -96,7 +96,7 @@ impl ParquetStore {
         let unnamed = before.root.all_files().chain(made).filter(|file| !named.contains(&file.made_by));
         let mut unneeded: BTreeSet<String> = unnamed.filter_map(path).collect();
         unneeded.extend((before.number > 0).then(|| root_path(partition, before.number)));
-        self.objects.discard(unneeded.into_iter().collect()).await;
+        self.objects.discard(partition, unneeded.into_iter().collect()).await;
     }
 
     /// Makes the files of a write, and the root that names them.
@@ -153,7 +153,9 @@ impl ParquetStore {
         let (path, bytes) = self.content(partition, file).await?;
         self.decode_blocks(file, (path, bytes.clone())).await?;
         let sealed = FileEntry { made_by: (tip, file_index::checksum(file.table, &bytes)), ..file.clone() };
-        self.objects.put(&file_path(partition, &self.table(file.table)?.name, &sealed), bytes).await?;
+        self.objects
+            .put_and_copy(partition, &file_path(partition, &self.table(file.table)?.name, &sealed), bytes)
+            .await?;
         Ok(sealed)
     }
 
@@ -245,8 +247,8 @@ impl ParquetStore {
             let name = self.table(table)?.name.clone();
             let files_made: Vec<(String, Bytes)> =
                 entries.iter().map(|(entry, bytes)| (file_path(partition, &name, entry), bytes.clone())).collect();
-            let puts =
-                stream::iter(files_made).map(|(path, bytes)| async move { self.objects.put(&path, bytes).await });
+            let puts = stream::iter(files_made)
+                .map(|(path, bytes)| async move { self.objects.put_and_copy(partition, &path, bytes).await });
             puts.buffered(REQUESTS).try_collect::<Vec<_>>().await?;
             let place = match file {
                 Some(file) => file..file + 1,
@@ -276,7 +278,7 @@ impl ParquetStore {
             is_old && root_number(&file.path).is_none_or(|number| number < newest.number) && !named.contains(&file.path)
         };
         let left = listed.into_iter().filter(is_left).map(|file| file.path).collect();
-        self.objects.discard(left).await;
+        self.objects.discard(partition, left).await;
         Ok(())
     }
 }

@@ -213,6 +213,10 @@ impl Cold for Guarded<dyn Cold> {
         self.guard.call_with_fallback(move || self.adapter.read(partition, query))
     }
 
+    fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
+        self.guard.call(move || self.adapter.file_or_copy(partition, name))
+    }
+
     fn define(&self, catalog: &Catalog) {
         self.adapter.define(catalog);
     }

@@ -317,6 +317,24 @@ fn a_late_change_brings_its_block_back_and_no_other() {
 }
 
 #[test]
+fn a_late_change_holds_up_only_the_queries_about_its_merchant() {
+    let (mut world, all) = with_closed_days();
+    let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();
+    world.store.is_away = true;
+    world.push(&[Change { weight: 1, ..late.clone() }]);
+    world.pass(50);
+    let table = world.owner.state.closed.late().first().expect("its state cannot be read").table;
+    let mut is_busy = |merchant: Option<i64>| {
+        let query = SinkQuery { table, keys: merchant.map(|it| vec![Key::int(it)]), days: Day::MIN..=Day::MAX };
+        world
+            .owner
+            .changes_since_cold(&query)
+            .map_or_else(|error| error.is_busy_owner().then_some(true), |_| Some(false))
+    };
+    assert_eq!([Some(late.merchant), None, Some(late.merchant + 1)].map(&mut is_busy), [true, true, false].map(Some));
+}
+
+#[test]
 fn i1_a_row_of_a_closed_day_that_an_owner_has_shown_goes_though_the_next_one_counts_it_together_with_its_removal() {
     let (mut world, mut all) = with_closed_days();
     let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();

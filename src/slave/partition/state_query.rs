@@ -102,8 +102,9 @@ impl Partition {
         commit: Option<Commit>,
     ) -> Result<ChangesSinceCold, TierError> {
         self.prepare_answer(None)?;
-        let late = &self.state.closed.late();
-        if late.iter().any(|name| name.table == query.table && query.days.contains(&name.day)) {
+        let closed = &self.state.closed;
+        let has_late = closed.late().iter().any(|name| name.table == query.table && query.days.contains(&name.day));
+        if has_late && closed.missing(&self.catalog).iter().any(|doubt| doubt.concerns(query.keys.as_deref())) {
             return Err(TierError::busy_owner());
         }
         let lacks = self.sinks[SinkName::Cold as usize].lacks();

@@ -263,6 +263,11 @@ impl PartitionReading {
     pub fn on_refusal(&mut self, refusal: QueryRefusal) -> ReadStep {
         match (&self.from_cache, &self.from_cold) {
             (ReadResult::Complete(_), _) | (_, Some(Ok(_))) => self.go_on(true),
+            // Its read is still running, and hot would hardly have had the days.
+            (_, None) if self.needs_cold => {
+                self.rest = [BlockOrigin::Cold].into();
+                self.go_on(false)
+            }
             _ => ReadStep::Refused(refusal),
         }
     }

@@ -260,4 +260,9 @@ fn days_that_the_cache_omits_are_asked_of_cold_before_hot() {
     let (next, mut reading) = ask(4..=9);
     assert_eq!((next, reading.timeout(&settings)), (BlockOrigin::Cold, Some(settings.state_deadline)));
     assert_eq!(origin(&reading.on_cold(Err(down()))), BlockOrigin::Hot, "it may have them after all");
+    let (_, mut reading) = ask(4..=9);
+    assert_eq!(origin(&reading.on_timeout(settings.state_deadline)), BlockOrigin::Hot);
+    let refusal = QueryRefusal { reason: "full", retry_after_ms: 100 };
+    assert_eq!(origin(&reading.on_refusal(refusal)), BlockOrigin::Cold, "it is only slow");
+    assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
 }

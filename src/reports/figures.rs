@@ -9,7 +9,7 @@ use holdfast_model::collation::Collation;
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
 
-use crate::comparison::{self, CURRENCY_COLUMN};
+use crate::comparison::{self, CURRENCY_COLUMN, CurrencyGroups};
 use crate::period::{AFTER, BEFORE, Period, WHOLE};
 use crate::queries::TileAnswer;
 use crate::request::MeasureRequest;
@@ -73,6 +73,13 @@ pub fn key_of(own: &MeasureRows, row: usize, collation: Collation) -> GroupKey {
 
 impl Figures {
     pub fn read(own: &MeasureRows, collation: Collation) -> Result<Self, QueryError> {
+        let MeasureRows { request, answer, place } = own;
+        let sets = comparison::read(&answer.rows, &request.measures[*place], *place, &request.scope.period)?;
+        Self::of_sets(own, &sets, collation)
+    }
+
+    /// `sets`: as `comparison::read` gives them.
+    pub fn of_sets(own: &MeasureRows, sets: &[CurrencyGroups], collation: Collation) -> Result<Self, QueryError> {
         let MeasureRows { request, answer: TileAnswer { rows, quality, .. }, place } = own;
         let period = &request.scope.period;
         let measure = &request.measures[*place];
@@ -91,20 +98,22 @@ impl Figures {
         }
         let first_key = comparison::key_column(request.measures.len(), period);
         let spans = if request.is_by_window { &[BEFORE, AFTER][..] } else { &[BEFORE, AFTER, WHOLE] };
-        for group in comparison::read(rows, measure, *place, period)?.into_iter().flat_map(|(_, groups)| groups) {
-            let key = key_of(own, group.row, collation);
+        let mut found = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let groups = sets.iter().flat_map(|(_, groups)| groups);
+        for group in groups.filter(|group| spans.iter().any(|span| group.has_rows[*span])) {
+            let slots = found.entry(key_of(own, group.row, collation)).or_default();
             let window = request.is_by_window.then(|| whole_number(rows.column(first_key), group.row)).flatten();
             for &span in spans.iter().filter(|span| group.has_rows[**span]) {
                 let slot = Slot { span, window: window.map(|key| period.start_of(key, span)) };
                 if group.lacks_rate[span] {
                     all.quality.add(DoubtKind::NoRate, all.times(slot));
                 }
-                if all.found.entry(key.clone()).or_default().insert(slot, group.values[span]).is_some() {
+                if slots.insert(slot, group.values[span]).is_some() {
                     return Err(QueryError::Value("two groups differ only by a collation; give the column one".into()));
                 }
             }
         }
-        Ok(all)
+        Ok(Self { found, ..all })
     }
 
     pub fn times(&self, slot: Slot) -> Range<i64> {

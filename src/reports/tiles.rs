@@ -159,11 +159,12 @@ impl TileMaker<'_> {
         let measure = &request.measures[0];
         let period = &request.scope.period;
         let rows = &answer.rows;
-        let figures = Figures::read(own, self.catalog.collation())?;
+        let by_currency = comparison::read(rows, measure, 0, period)?;
+        let figures = Figures::of_sets(own, &by_currency, self.catalog.collation())?;
         quality.merge(&figures.quality);
         let keys = rows.column(comparison::key_column(1, period));
         let mut sets = Vec::new();
-        for (currency, mut groups) in comparison::read(rows, measure, 0, period)? {
+        for (currency, mut groups) in by_currency {
             let any_row = groups.first().filter(|_| answer.has_only_top_groups);
             let all = any_row.map(|group| top_groups::read(rows, group.row)).transpose()?;
             all.iter().for_each(|all| quality.add_lacking_rates(all.lacks_rate, period));

@@ -3,6 +3,7 @@
 //! Invariant: rows are in the order of the block, each at most once.
 
 use arrow::array::{Array, BooleanArray};
+use arrow::buffer::NullBuffer;
 
 /// The selected rows. Arrays that belong to a selection have one entry for each selected row, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,21 +127,26 @@ impl GroupedRows<'_> {
     /// The rows where `argument` is not null and `filter` is true; `None`: all of them.
     pub fn filtered(self, argument: Option<&dyn Array>, filter: Option<&BooleanArray>) -> Option<OwnedGroupedRows> {
         let nulls = argument.and_then(|array| array.logical_nulls()).filter(|nulls| nulls.null_count() > 0);
-        if nulls.is_none() && filter.is_none() {
-            return None;
-        }
-        let passes = |row| {
-            nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row))
-                && filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row))
-        };
-        let (mut rows, mut group_ids) =
-            (Vec::with_capacity(self.group_ids.len()), Vec::with_capacity(self.group_ids.len()));
-        self.selected.for_each(|place, row| {
-            if passes(row) {
-                rows.push(row as u32);
-                group_ids.push(self.group_ids[place]);
+        let valid = nulls.iter().chain(filter.and_then(Array::nulls)).map(NullBuffer::inner);
+        let passes = valid.chain(filter.map(BooleanArray::values)).cloned().reduce(|one, other| &one & &other)?;
+        let most = passes.count_set_bits();
+        let mut rows = Vec::with_capacity(most);
+        let mut group_ids = Vec::with_capacity(most);
+        match self.selected {
+            // Spans are long runs of rows, and most blocks lie wholly within one or outside.
+            Selection::All(_) => {
+                for (from, to) in passes.set_slices() {
+                    rows.extend(from as u32..to as u32);
+                    group_ids.extend_from_slice(&self.group_ids[from..to]);
+                }
             }
-        });
+            Selection::Rows(selected) => {
+                for (row, group_id) in selected.iter().zip(self.group_ids).filter(|it| passes.value(*it.0 as usize)) {
+                    rows.push(*row);
+                    group_ids.push(*group_id);
+                }
+            }
+        }
         let counts = match self.group_sizes.len() {
             0 => Vec::new(),
             groups => count_by_group(&group_ids, groups),

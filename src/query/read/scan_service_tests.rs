@@ -296,6 +296,21 @@ async fn i11_a_damaged_file_is_named_unless_the_cache_has_its_columns() {
 }
 
 #[actix_web::test]
+async fn a_removal_needs_all_columns_only_of_the_files_that_have_its_time() {
+    let stage = Stage::new(PLAIN, |_| {});
+    let later = Sale { day: Some(5), ..sale(11) };
+    for sale in [sale(1), later] {
+        stage.add([sale]);
+        stage.flush().await;
+    }
+    assert_eq!(stage.lines(&RowsMoment::default(), &[ID]).await, ["1", "11"]);
+    let earlier = lock(&stage.owner.0).files[0].clone();
+    stage.world.cold.remove_files(HOME, vec![earlier]).await.expect("the store works");
+    stage.add([Sale { weight: -1, ..later }]);
+    assert_eq!(stage.lines(&RowsMoment::default(), &[ID]).await, ["1"]);
+}
+
+#[actix_web::test]
 async fn i6_the_cache_keeps_its_limit_and_drops_what_has_left_the_archive() {
     let stage = Stage::new(PLAIN, |settings| settings.rows_memory = ByteSize(300_000));
     for batches in 1..=10 {

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::{AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Int64Type, SchemaRef};
 use bytes::Bytes;
@@ -110,6 +110,8 @@ pub struct PartitionScan {
     /// Their partition keys: by segment, and after the first pass together.
     found_keys: Vec<SortedKeys>,
     removed_keys: SortedKeys,
+    /// Their times: in order after the first pass. Digests need all columns, and most files have no row of such a time.
+    removed_times: Vec<Option<i64>>,
     batches: Vec<RecordBatch>,
     batch_bytes: usize,
 }
@@ -131,6 +133,7 @@ impl PartitionScan {
             removals: HashMap::new(),
             found_keys: Vec::new(),
             removed_keys: SortedKeys::default(),
+            removed_times: Vec::new(),
             batches: Vec::new(),
             batch_bytes: 0,
             request,
@@ -139,7 +142,7 @@ impl PartitionScan {
 
     /// Of the rows so far; until the end also of the removals.
     pub fn bytes(&self) -> usize {
-        self.batch_bytes + self.removals.len() * size_of::<(u128, u64)>()
+        self.batch_bytes + self.removals.len() * size_of::<(u128, u64)>() + size_of_val(&*self.removed_times)
     }
 
     /// `file`: the one that the last step asked for.
@@ -157,6 +160,7 @@ impl PartitionScan {
             self.chosen.extend(summary.map(|summary| (segment, summary)));
             if self.unseen.is_empty() {
                 self.removed_keys = SortedKeys::union(take(&mut self.found_keys));
+                self.removed_times.sort_unstable();
             }
             return Ok(ScanStep::Continue);
         }
@@ -184,6 +188,7 @@ impl PartitionScan {
             let keys = found.index.keys.intersection(self.keys.as_ref().unwrap_or(&found.index.keys));
             for row in found.index.rows_of(&keys).into_iter().map(|row| row as usize) {
                 *self.removals.entry(found.digests[row]).or_default() += found.weights[row].unsigned_abs();
+                self.removed_times.push(found.times.is_valid(row).then(|| found.times.value(row)));
             }
             self.found_keys.push(keys);
         }
@@ -246,7 +251,9 @@ impl PartitionScan {
         summary: &SegmentSummary,
         rows: Option<UInt32Array>,
     ) -> Selection {
-        let may_lose_rows = !self.removals.is_empty() && !rows_of(segment, summary, &self.removed_keys)?.is_empty();
+        let may_lose_rows = !self.removals.is_empty()
+            && summary.may_have_any_time(&self.removed_times)
+            && !rows_of(segment, summary, &self.removed_keys)?.is_empty();
         if !may_lose_rows && !summary.is_weighted {
             return Ok(rows);
         }
@@ -278,6 +285,7 @@ impl PartitionScan {
 
     fn finish(&mut self) -> Vec<RecordBatch> {
         self.removals = HashMap::new();
+        self.removed_times = Vec::new();
         let batches = take(&mut self.batches);
         let count: usize = batches.iter().map(RecordBatch::num_rows).sum();
         match self.keys.is_some() && batches.len() > 1 && count < FEW_ROWS {

@@ -6,7 +6,7 @@ use std::any::Any;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_empty_array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, new_empty_array};
 use arrow::compute::{concat, max, min};
 use arrow::datatypes::Int64Type;
 use arrow::error::ArrowError;
@@ -51,11 +51,24 @@ pub(super) struct SegmentSummary {
     pub has_removals: bool,
 }
 
+impl SegmentSummary {
+    /// `sorted`: times in order; `None` stands for rows without one.
+    pub fn may_have_any_time(&self, sorted: &[Option<i64>]) -> bool {
+        let has_any = |own: &RangeInclusive<i64>| {
+            let next = sorted.get(sorted.partition_point(|time| *time < Some(*own.start())));
+            next.is_some_and(|time| *time <= Some(*own.end()))
+        };
+        self.has_null_times && sorted.first() == Some(&None) || self.times.as_ref().is_some_and(has_any)
+    }
+}
+
 /// The rows with a negative weight.
 pub(super) struct SegmentRemovals {
     pub index: RowsByKey,
     pub digests: Vec<u128>,
     pub weights: Vec<i64>,
+    /// As `times_of` gives them.
+    pub times: Int64Array,
 }
 
 enum Origin {
@@ -149,8 +162,9 @@ impl ArchiveSegment {
             let removed = rows.filter(&BooleanArray::from_unary(weights.as_primitive::<Int64Type>(), |it| it < 0))?;
             let (index, digests) = (RowsByKey::new(removed.column(table.partition_by)), digests(table, &removed)?);
             let weights = removed.column(table.columns.len()).as_primitive::<Int64Type>().values().to_vec();
-            let bytes = index.bytes() + size_of_val(&*digests) + size_of_val(&*weights);
-            Ok((bytes, SegmentRemovals { index, digests, weights }))
+            let times = times_of(removed.column(table.time));
+            let bytes = index.bytes() + size_of_val(&*digests) + size_of_val(&*weights) + times.get_array_memory_size();
+            Ok((bytes, SegmentRemovals { index, digests, weights, times }))
         })
     }
 

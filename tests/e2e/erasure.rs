@@ -187,3 +187,24 @@ fn a_deletion_is_done_only_once_the_log_in_the_bucket_is_trimmed() {
     running.kill();
     assert_eq!(sandbox.start().client.settled_number("select sum(orders) from sales_day"), 1);
 }
+
+#[test]
+fn a_deletion_reaches_the_copies_of_the_buckets_files_without_a_restart() {
+    let Some(bucket) = Scripted::start_if_installed("s3") else { return };
+    let sandbox = Sandbox::new(&format!("{CONFIG}{}", bucket.as_mq_and_cold("shop")));
+    let running = sandbox.start();
+    let copies = sandbox.path("data/cold-cache");
+    let rows = format!("order_id,merchant_id,buyer,paid_at\n1,42,{ERASED},2020-02-02\n2,7,{KEPT},2020-02-02\n");
+    running.client.ingest("orders", CSV, None, rows).receipt();
+    wait_for("its results and its rows have copies", || match files_with(&copies, ERASED) {
+        found if found.len() >= 2 => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+    assert!(sandbox.run(&["delete-key", "42", "--yes"]).status.success());
+    wait_for("the status says done", || match sandbox.run(&["delete-key", "42", "--status"]) {
+        done if done.status.success() => Ok(()),
+        done => Err(String::from_utf8_lossy(&done.stdout).into_owned()),
+    });
+    assert_eq!(files_with(&copies, ERASED), Vec::<PathBuf>::new());
+    assert_eq!(running.client.settled_number("select count(*) from orders"), 1);
+}

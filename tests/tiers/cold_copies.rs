@@ -228,6 +228,15 @@ fn an_erasure_removes_all_copies_also_one_that_was_on_its_way() {
 }
 
 #[test]
+fn a_new_process_keeps_no_copy_of_an_earlier_one() {
+    let catalog = gmv(&GMV);
+    let cluster = Cluster::new(&catalog, 1 << 20);
+    assert!(!cluster.first.files().is_empty());
+    Shelf::for_cache(cluster.first.disk.path(), 1 << 20).unwrap();
+    assert_eq!(cluster.first.files(), [] as [PathBuf; 0]);
+}
+
+#[test]
 fn i10_a_copy_does_not_hide_from_its_owner_that_the_bucket_has_lost_a_file() {
     let catalog = gmv(&GMV);
     let cluster = Cluster::new(&catalog, 1 << 20);

@@ -18,6 +18,8 @@ use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
 use crate::TierError;
 
+const PARTITION_FOLDER: &str = "partition=";
+
 pub type FileId = (PartitionId, Arc<str>);
 
 pub struct Shelf {
@@ -37,7 +39,7 @@ struct ShelfContent {
 
 /// As in the store's folder `archive`, so that an operator can copy files there.
 fn path((partition, name): &FileId) -> String {
-    format!("partition={partition}/{name}")
+    format!("{PARTITION_FOLDER}{partition}/{name}")
 }
 
 impl Shelf {
@@ -48,10 +50,15 @@ impl Shelf {
 
     /// Puts are not synced, so nothing of an earlier process is kept.
     pub fn for_cache(folder: &Path, limit: u64) -> io::Result<Self> {
-        if folder.exists() {
-            fs::remove_dir_all(folder)?;
+        let shelf = Self::in_folder(folder, limit, false)?;
+        // The folder itself stays, since it may be another disk.
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(PARTITION_FOLDER) {
+                fs::remove_dir_all(entry.path())?;
+            }
         }
-        Self::in_folder(folder, limit, false)
+        Ok(shelf)
     }
 
     /// For tests and the simulator.

@@ -27,6 +27,7 @@ use tokio::sync::Semaphore;
 
 use crate::cold_owner::{Owner, expected, query, read, shown};
 use crate::metric_rows::{GMV, gmv};
+use crate::remote::eventually;
 use crate::{P0, PARTITIONS, wait};
 
 const ROWS: &str = "123456789";
@@ -224,6 +225,18 @@ fn an_erasure_removes_all_copies_also_one_that_was_on_its_way() {
         drop(held);
         assert_eq!(reading.await, Ok(Some(ROWS.into())));
     });
+    assert_eq!(first.files(), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn an_erasure_removes_a_copy_whose_query_was_cancelled_while_it_was_written() {
+    let catalog = gmv(&GMV);
+    let Cluster { first, .. } = Cluster::new(&catalog, 1 << 20);
+    wait(first.cold.forget_files()).unwrap();
+    // The bucket answers at once, so the first wait is for the disk.
+    wait(async { drop(first.cold.file_or_copy(P0, ROWS_FILE.into()).now_or_never()) });
+    eventually("the disk has the copy", || first.files().iter().any(|file| file.ends_with(ROWS_FILE)));
+    wait(first.cold.forget_files()).unwrap();
     assert_eq!(first.files(), [] as [PathBuf; 0]);
 }
 

@@ -34,7 +34,7 @@ use crate::{P0, P1, PARTITIONS, batch, chunk, tip, wait};
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Waits until a condition holds.
-fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub fn eventually(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(begun.elapsed() < TIME_LIMIT, "never: {what}");

@@ -5,12 +5,13 @@
 //! nothing comes in that was read before it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_model::id::PartitionId;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{RwLock, Semaphore};
+use tokio::sync::{Mutex, Semaphore};
 use tracing::debug;
 
 use super::embedded_shelf::{FileId, Shelf};
@@ -38,16 +39,23 @@ pub trait CopyOwners: Send + Sync {
 }
 
 pub struct FileCopies {
-    shelf: Shelf,
+    shelf: Arc<Shelf>,
     owners: Arc<dyn CopyOwners>,
-    /// Held while a file is put, so that a purge finds it.
-    purges: RwLock<u64>,
+    /// Held while a file is put or removed, so that the shelf knows every file, and a purge finds it.
+    changing: Arc<Mutex<()>>,
+    purges: AtomicU64,
     serving: Semaphore,
 }
 
 impl FileCopies {
     pub fn new(shelf: Shelf, owners: Arc<dyn CopyOwners>) -> Self {
-        Self { shelf, owners, purges: RwLock::new(0), serving: Semaphore::new(SERVED_AT_ONCE) }
+        Self {
+            shelf: Arc::new(shelf),
+            owners,
+            changing: Arc::default(),
+            purges: AtomicU64::new(0),
+            serving: Semaphore::new(SERVED_AT_ONCE),
+        }
     }
 
     pub(super) async fn owners_root(&self, partition: PartitionId) -> Option<Bytes> {
@@ -81,14 +89,14 @@ impl FileCopies {
     }
 
     async fn fetch(&self, store: &dyn FileStore, file: FileId) -> Result<Option<Bytes>, TierError> {
-        let purges = *self.purges.read().await;
+        let purges = self.purges.load(Ordering::SeqCst);
         let Some(bytes) = store.get(&file.1).await? else { return Ok(None) };
         self.keep(file, bytes.clone(), purges).await;
         Ok(Some(bytes))
     }
 
     pub(super) async fn put(&self, store: &dyn FileStore, file: FileId, bytes: Bytes) -> Result<(), TierError> {
-        let purges = *self.purges.read().await;
+        let purges = self.purges.load(Ordering::SeqCst);
         store.put(&file.1, bytes.clone()).await?;
         self.keep(file, bytes, purges).await;
         Ok(())
@@ -96,11 +104,20 @@ impl FileCopies {
 
     /// `purges`: their number before the store was asked.
     async fn keep(&self, file: FileId, bytes: Bytes, purges: u64) {
-        let present = self.purges.read().await;
-        if *present == purges
-            && self.owners.is_this_node(file.0)
-            && let Err(error) = self.shelf.put_evicting(file, bytes).await
-        {
+        if !self.owners.is_this_node(file.0) {
+            return;
+        }
+        let changing = self.changing.clone().lock_owned().await;
+        if self.purges.load(Ordering::SeqCst) != purges {
+            return;
+        }
+        // The disk goes on writing if the caller gives up, so the shelf must go on, too.
+        let shelf = self.shelf.clone();
+        let put = tokio::spawn(async move {
+            let _changing = changing;
+            shelf.put_evicting(file, bytes).await
+        });
+        if let Ok(Err(error)) = put.await {
             debug!(%error, "cannot keep a copy of a file of the cold tier");
             // The disk may be full, and all else on it matters more.
             self.discard(self.shelf.all()).await;
@@ -110,6 +127,7 @@ impl FileCopies {
     /// A copy that stays is removed by the next purge.
     pub(super) async fn discard(&self, files: Vec<FileId>) {
         for file in files {
+            let _changing = self.changing.lock().await;
             let _ = self.shelf.remove(&file).await;
         }
     }
@@ -121,8 +139,8 @@ impl FileCopies {
 
     /// Removes all: they may hold rows of a key that is erased.
     pub async fn purge(&self) -> Result<(), TierError> {
-        let mut purges = self.purges.write().await;
-        *purges += 1;
+        let _changing = self.changing.lock().await;
+        self.purges.fetch_add(1, Ordering::SeqCst);
         for file in self.shelf.all() {
             self.shelf.remove(&file).await?;
         }

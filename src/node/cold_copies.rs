@@ -2,12 +2,14 @@
 //!
 //! Invariant: no copy is made before cluster version 6. A node could go back to a release that would never erase it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_config::Config;
 use holdfast_model::id::PartitionId;
 use holdfast_model::task::Task;
 use holdfast_net::envelope::PlainMessage;
@@ -19,6 +21,9 @@ use holdfast_tiers::cold::embedded_shelf::Shelf;
 use holdfast_tiers::cold::parquet_copies::{CopyOwners, FileCopies, WantedCopy};
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use serde::{Deserialize, Serialize};
+
+use super::NodeError;
+use super::tiers::Tiers;
 
 pub const COPIES_FOLDER: &str = "cold-cache";
 /// Then the store is asked, which must still answer in time.
@@ -71,10 +76,15 @@ pub struct ColdCopies {
 }
 
 impl ColdCopies {
-    pub fn new(cold: Arc<ParquetStore>, shelf: Shelf, router: TaskRouter) -> Self {
+    /// `data`: the node's data folder. `None`: cold is not a service.
+    pub fn open(tiers: &Tiers, data: &Path, config: &Config, router: &TaskRouter) -> Result<Option<Self>, NodeError> {
+        let Some(cold) = tiers.services().cold else { return Ok(None) };
+        let folder = data.join(COPIES_FOLDER);
+        let shelf = Shelf::for_cache(&folder, config.tiers.cold.disk.0);
+        let shelf = shelf.map_err(|source| NodeError::ColdCopies { folder, source })?;
         let copies = Arc::new(FileCopies::new(shelf, Arc::new(RoutedOwners(router.clone()))));
         cold.use_copies(copies.clone());
-        Self { cold, copies, router }
+        Ok(Some(Self { cold, copies, router: router.clone() }))
     }
 
     pub fn handler(&self) -> Arc<dyn Handler> {

@@ -33,7 +33,6 @@ use holdfast_rpc::{commit_reads_service, copy_service, state_service, without_ow
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
-use holdfast_tiers::cold::embedded_shelf::Shelf;
 use holdfast_tiers::remote::client::RemoteStore;
 use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
 use tokio::net::{TcpListener, TcpSocket};
@@ -42,7 +41,7 @@ use tracing::info;
 
 use super::captures::Captures;
 use super::cluster::{ClusterKnowledge, OperatorRequests};
-use super::cold_copies::{COPIES_FOLDER, ColdCopies};
+use super::cold_copies::ColdCopies;
 use super::credentials::NodeCredentials;
 use super::definitions::NodeDefinitions;
 use super::erasure::{self, ErasureParts, NodeErasure};
@@ -198,15 +197,7 @@ impl StartingNode {
         let find_store = router.peers.find_store(directories.clone());
         let store = RemoteStore::new(find_store, config.tiers.remote.clone(), config.net.body);
         let tiers = Tiers::open(&store, data.path(), deps, &identity.roles).await?;
-        let cold_copies = match tiers.services().cold {
-            Some(cold) => {
-                let folder = data.path().join(COPIES_FOLDER);
-                let shelf = Shelf::for_cache(&folder, config.tiers.cold.disk.0);
-                let shelf = shelf.map_err(|source| NodeError::ColdCopies { folder, source })?;
-                Some(ColdCopies::new(cold, shelf, router.clone()))
-            }
-            None => None,
-        };
+        let cold_copies = ColdCopies::open(&tiers, data.path(), &config, &router)?;
         let captures = match identity.has(Role::Capture) {
             true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
             false => None,

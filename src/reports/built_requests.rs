@@ -100,6 +100,7 @@ mod tests {
     use crate::spans::SpanRequest;
 
     const SHOP: &str = r#"
+        metric = []
         [[table]]
         name = "sales"
         key = []

@@ -28,13 +28,13 @@ fn misread_rows(catalog: &Catalog) -> Vec<DefinitionMistake> {
     let mut found = Vec::new();
     for (place, dashboard) in catalog.presentation().dashboards.iter().enumerate() {
         for (index, tile) in dashboard.tiles.iter().enumerate() {
-            let Some(view) = tile.rows.as_deref().filter(|name| catalog.view(name).is_some()) else { continue };
+            let Some(name) = tile.rows.as_deref() else { continue };
             let columns = tile.columns.as_deref().unwrap_or_default();
             // A view with several times has the one that is among the columns.
             let mut times = [None].into_iter().chain(columns.iter().map(|name| Some(name.as_str())));
-            let source = times.find_map(|time| MeasureSource::named(view, time, catalog).ok());
-            let Some(reason) = source.and_then(|source| source.misread_rows(columns)) else { continue };
-            let reason = format!("dashboard '{}': the rows of '{view}' are never exact: {reason}", dashboard.name);
+            let source = times.find_map(|time| MeasureSource::named(name, time, catalog).ok());
+            let Some(reason) = source.and_then(|source| source.misread_rows(columns, None, catalog)) else { continue };
+            let reason = format!("dashboard '{}': the rows of '{name}' are never exact: {reason}", dashboard.name);
             found.push(DefinitionMistake::at(&["dashboard", &place.to_string(), "tiles", &index.to_string()], reason));
         }
     }

@@ -120,7 +120,7 @@ impl TileQueries {
                 vec![self.own(TileQuery::Other(cohorts(measure, scope), RowReach::of(measure)))]
             }
             TileKind::Rows { source, columns, page } => {
-                let list = RowList { source, columns, offset: page.offset, limit: page.limit, catalog };
+                let list = RowList { source, columns, currency: None, offset: page.offset, limit: page.limit, catalog };
                 let select = list.of_span(scope, tile.kind.order().ok().flatten());
                 vec![self.own(TileQuery::Other(select, RowReach::of_source(source)))]
             }

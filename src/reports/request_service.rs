@@ -111,11 +111,13 @@ impl ReportRun<'_> {
         let source = counted.source();
         let columns = rows::all_columns(source, self.caller.only.as_ref().is_some_and(|only| only.keys().len() == 1));
         let limit = request.places.len();
-        let list = RowList { source, columns: &columns, offset: request.places.start, limit, catalog: self.catalog };
+        let currency = counted.currency.as_deref();
+        let list =
+            RowList { source, columns: &columns, currency, offset: request.places.start, limit, catalog: self.catalog };
         let select = list.counted(counted, &request.scope, request.times.clone());
         let answer = self.answer(select, RowReach::of(request.measure)).await?;
         let mut quality = answer.quality;
-        self.judge_rows(source, &columns, &mut quality);
+        self.judge_rows(source, &columns, currency, &mut quality);
         let period = &request.scope.period;
         let unclear = period.unclear_hours(request.measure, request.times != period.instants(AFTER));
         for hours in unclear.into_iter().filter(|it| it.contains(&request.times.start)) {

@@ -28,6 +28,8 @@ use crate::values::text_of;
 pub struct RowList<'a> {
     pub source: &'a MeasureSource,
     pub columns: &'a [String],
+    /// That of rows without one, if their measure names it.
+    pub currency: Option<&'a str>,
     pub offset: usize,
     pub limit: usize,
     pub catalog: &'a Catalog,
@@ -48,7 +50,7 @@ impl RowList<'_> {
         let shown = |name: &str| {
             let is_minor =
                 place_of(name, &source.schema).is_some_and(|it| source.columns[it] == ColumnKind::MinorAmount);
-            let unit = is_minor.then(|| source.minor_unit(None, self.catalog).ok()).flatten();
+            let unit = is_minor.then(|| source.minor_unit(self.currency, self.catalog).ok()).flatten();
             unit.map_or_else(|| column(name), |unit| column(name).times(unit))
         };
         self.columns.iter().map(String::as_str).chain(source.currency_column()).map(shown).collect()
@@ -105,6 +107,10 @@ impl RowList<'_> {
                 DataType::Timestamp(..) => "time",
                 DataType::Date32 => "day",
                 DataType::Utf8 | DataType::Boolean => "text",
+                // It may be converted, so the row's currency must not label it.
+                _ if matches!(kind, Ok(ColumnKind::UnclearAmount)) && self.source.currency_column().is_some() => {
+                    "number"
+                }
                 _ if kind.as_ref().is_ok_and(|kind| kind.is_money()) => "money",
                 _ => "number",
             };
@@ -114,7 +120,8 @@ impl RowList<'_> {
     }
 
     pub fn shown_rows(&self, rows: &RecordBatch) -> Vec<ShownRow> {
-        let fixed = self.catalog.money().currency.clone().filter(|_| self.source.currency == SourceCurrency::None);
+        let usual = self.catalog.money().currency.as_deref().filter(|_| self.source.currency == SourceCurrency::None);
+        let fixed = self.currency.or(usual).map(str::to_owned);
         let currencies = rows.columns().get(self.columns.len());
         let row = |row: usize| ShownRow {
             cells: (0..self.columns.len()).map(|place| text_of(rows.column(place), row)).collect(),

@@ -101,7 +101,14 @@ impl TileMaker<'_> {
             TileKind::Groups { limit, .. } => self.groups(&measured[0], *limit, &mut quality)?,
             TileKind::Cohorts(_) => Self::cohorts(&answers[0].rows, period),
             TileKind::Rows { source, columns, page } => {
-                let list = RowList { source, columns, offset: page.offset, limit: page.limit, catalog: self.catalog };
+                let list = RowList {
+                    source,
+                    columns,
+                    currency: None,
+                    offset: page.offset,
+                    limit: page.limit,
+                    catalog: self.catalog,
+                };
                 let rows = &answers[0].rows;
                 let columns = list.shown_columns(rows, self.language);
                 TileContent::Rows { columns, rows: list.shown_rows(rows), more: rows.num_rows() > page.limit }

@@ -12,8 +12,10 @@ pub enum Ambiguity {
     Money(String),
     /// A view's column with the currency may not be that of this one.
     Currency(String),
-    /// This column of a view has both minor and whole units.
+    /// This column of a view may have both minor and whole units, or not those of its name.
     Units(String),
+    /// This value is taken to be in its row's currency, and a factor in it may be an exchange rate.
+    Converted(String),
     /// This value is summed or averaged, and several rows may have the same one.
     Repeated(String),
     /// It adds a number to money, and is asked for in another currency.
@@ -31,9 +33,8 @@ impl fmt::Display for Ambiguity {
             ),
             Self::Money(column) => write!(
                 out,
-                "the view's '{column}' may be no money, or converted already. Leave out what makes whole units of minor \
-                 ones. If it is in its row's currency, add it to [money] amounts; if in one currency, set `currency`; if \
-                 it is no money, set format = \"number\""
+                "the view's '{column}' may be no money, or converted already. If it is in its row's currency, add it to \
+                 [money] amounts; if in one currency, set `currency`; if it is no money, set format = \"number\""
             ),
             Self::Currency(column) => write!(
                 out,
@@ -42,8 +43,14 @@ impl fmt::Display for Ambiguity {
             ),
             Self::Units(column) => write!(
                 out,
-                "the view's '{column}' may have both minor and whole units, or not those of its name. Convert one where \
-                 it is selected, under a name that [money] has for the new unit, as in `fee * 100 as cents`"
+                "the view's '{column}' may have both minor and whole units, or not those of its name. Change a unit \
+                 only by minor_unit, and before any rate: `cents * minor_unit(currency)`, `fee / minor_unit(currency)`"
+            ),
+            Self::Converted(value) => write!(
+                out,
+                "'{value}' may be converted already. If so, set `currency`, and multiply minor units by \
+                 minor_unit(currency) first. If not, choose currencies by `filter`, or compute it in a view, and add \
+                 that column to [money] amounts"
             ),
             Self::Repeated(value) => write!(
                 out,

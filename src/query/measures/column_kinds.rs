@@ -1,10 +1,10 @@
 //! Derives what the columns of a source are: which are money, and which would make a measure wrong. Pure.
 //!
-//! Invariant: a name in `[money]` gives a column its kind. It never ends a doubt about its currency, its unit or its rows.
+//! Invariant: a name in `[money]` makes a column money. It never ends a doubt about its currency, its unit or its rows.
 
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field};
+use arrow::datatypes::{DataType, Field, Schema};
 use holdfast_model::aggregate_call::AggregateCall;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::parse_whole;
@@ -12,12 +12,14 @@ use holdfast_model::metric::{Aggregate, Function, MetricTable};
 use holdfast_model::schema::Table;
 use sqlparser::ast;
 
+use super::amounts::{self, Factors, may_convert};
 use super::source::{ColumnKind, place_of};
 use super::value_rows::ValueRows;
+use super::view_columns::Meanings;
 use super::view_currencies::ViewCurrencies;
 use super::view_rows::ViewRows;
-use super::{amounts, view_columns};
 use crate::relational::RelationalPlan;
+use crate::relational::columns::ColumnNumber;
 
 /// What a source's column may do to a measure over it.
 #[derive(Debug, Clone, Default)]
@@ -25,13 +27,46 @@ pub struct ColumnRisks {
     pub rows: ValueRows,
     /// The source's column with the currency may not be its own.
     pub has_foreign_currency: bool,
-    /// Some of its values are in minor units, and some in whole ones.
-    pub mixes_units: bool,
+    /// What its values show of their unit, whatever its name says. `Plain`: nothing.
+    pub unit: ColumnKind,
+    /// The source's columns that may be its exchange rate.
+    pub rates: Vec<usize>,
+    /// A metric has computed it by the currency.
+    pub may_be_converted: bool,
 }
 
-pub fn risks_in(table: &MetricTable) -> Vec<ColumnRisks> {
-    let rows = (0..table.schema.fields().len()).map(|place| ValueRows::in_source(repeats_in(table, place)));
-    rows.map(|rows| ColumnRisks { rows, ..ColumnRisks::default() }).collect()
+/// Those of a source, by their places.
+pub struct SourceFactors<'a> {
+    pub schema: &'a Schema,
+    pub currency: Option<usize>,
+    /// Empty if no column is a rate.
+    pub risks: &'a [ColumnRisks],
+}
+
+impl Factors<usize> for SourceFactors<'_> {
+    fn column(&self, identifier: &ast::Expr) -> Option<usize> {
+        let ast::Expr::Identifier(name) = identifier else { return None };
+        place_of(&name.value, self.schema)
+    }
+
+    fn is_currency(&self, column: usize) -> bool {
+        self.currency == Some(column)
+    }
+
+    fn is_rate_for(&self, amount: usize, factor: usize, _is_divisor: bool) -> bool {
+        self.risks.get(amount).is_some_and(|it| it.rates.contains(&factor))
+    }
+}
+
+pub fn risks_in(table: &MetricTable, catalog: &Catalog) -> Vec<ColumnRisks> {
+    let rows = &table.metric.table;
+    let factors = SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &[] };
+    let risks = |place| ColumnRisks {
+        rows: ValueRows::in_source(repeats_in(table, place)),
+        may_be_converted: aggregate_at(table, place).and_then(argument_of).is_some_and(|it| may_convert(&it, &factors)),
+        ..ColumnRisks::default()
+    };
+    (0..table.schema.fields().len()).map(risks).collect()
 }
 
 /// It needs a stack of `PLANNER_STACK_BYTES`.
@@ -39,13 +74,20 @@ pub fn risks_of_view(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnRisk
     let rows = ViewRows::new(plan);
     let currencies = ViewCurrencies::new(plan, &rows, catalog);
     let currency = catalog.money().currency_field(&plan.schema()).map(|place| plan.result.columns[place]);
-    let all = plan.result.columns.iter().zip(view_columns::meanings(plan, catalog));
-    all.map(|(column, meaning)| ColumnRisks {
+    let meanings = Meanings::new(plan, catalog);
+    let all = &plan.result.columns;
+    let risks = |column: &ColumnNumber| ColumnRisks {
         rows: rows.in_source(*column),
         has_foreign_currency: currency.is_some_and(|currency| currencies.of(*column, &[currency]).is_empty()),
-        mixes_units: meaning.mixes_units(),
-    })
-    .collect()
+        unit: meanings.of(*column).unit,
+        rates: (0..all.len()).filter(|place| meanings.is_rate_for(*column, all[*place], false)).collect(),
+        may_be_converted: false,
+    };
+    all.iter().map(risks).collect()
+}
+
+fn aggregate_at(table: &MetricTable, place: usize) -> Option<&Aggregate> {
+    table.metric.aggregates.get(place.checked_sub(1 + table.metric.group.len())?)
 }
 
 /// Is it a parent's value, which each of its children has, or a metric's sum of such values?
@@ -57,7 +99,7 @@ pub fn repeats_in(table: &MetricTable, place: usize) -> bool {
     if table.is_of_rows() {
         return rows.columns_of_rows().get(place).is_some_and(|column| repeats(*column));
     }
-    let aggregate = place.checked_sub(1 + table.metric.group.len()).and_then(|at| table.metric.aggregates.get(at));
+    let aggregate = aggregate_at(table, place);
     let argument = aggregate.filter(|it| matches!(it.function, Function::Sum | Function::Avg)).and_then(argument_of);
     let column = |name: &str| place_of(name, &rows.schema).map(|column| ValueRows::in_source(repeats(column)));
     argument.is_some_and(|argument| ValueRows::over_source(&argument, &column).repeats_in_source())
@@ -88,16 +130,20 @@ pub fn guessed_kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind
     schema.fields().iter().zip(origins).map(kind).collect()
 }
 
-/// What a view computes follows from its expression, unless `[money]` names the column.
+/// What a view computes follows from its expression, unless `[money]` names the column. Minor units stay so under any name.
 pub fn derived_kinds(plan: &RelationalPlan, guessed: &[ColumnKind], catalog: &Catalog) -> Vec<ColumnKind> {
-    let mut kinds: Vec<_> = view_columns::meanings(plan, catalog).iter().map(|it| it.kind).collect();
+    let meanings = Meanings::new(plan, catalog);
+    let mut kinds: Vec<_> = plan.result.columns.iter().map(|column| meanings.of(*column).kind).collect();
     let schema = plan.schema();
     for (place, kind) in kinds.iter_mut().enumerate() {
         let is_named = matches!(kind_of(schema.field(place), catalog), ColumnKind::Amount | ColumnKind::MinorAmount);
         // A table's column stays what it is there. Without a list, any decimal is taken for money there, too.
         let is_as_in_table =
             plan.facts.columns[plan.result.columns[place]].origin.is_some() || catalog.money().amounts.is_none();
-        if is_named || is_as_in_table && matches!(kind, ColumnKind::Plain | ColumnKind::LikelyAmount) {
+        let is_minor = meanings.of(plan.result.columns[place]).unit == ColumnKind::MinorAmount;
+        if is_minor && guessed[place] != ColumnKind::Unsummable {
+            *kind = ColumnKind::MinorAmount;
+        } else if is_named || is_as_in_table && matches!(kind, ColumnKind::Plain | ColumnKind::LikelyAmount) {
             *kind = guessed[place];
         }
     }
@@ -114,12 +160,26 @@ pub fn kind_of(field: &Field, catalog: &Catalog) -> ColumnKind {
 }
 
 pub fn kind_in(table: &MetricTable, place: usize, catalog: &Catalog) -> ColumnKind {
-    let metric = &table.metric;
-    match place.checked_sub(1 + metric.group.len()).and_then(|at| metric.aggregates.get(at)) {
+    match aggregate_at(table, place) {
         Some(Aggregate { function: Function::Avg | Function::CountDistinct, .. }) => ColumnKind::Unsummable,
         Some(Aggregate { function: Function::Count, .. }) => ColumnKind::Plain,
-        Some(aggregate) => kind_of_aggregate(aggregate, &metric.table, catalog),
+        Some(aggregate) => kind_of_aggregate(aggregate, &table.metric.table, catalog),
         None => kind_of(table.schema.field(place), catalog),
+    }
+}
+
+/// Of a metric's aggregate over minor units, also of one that cannot be summed. `None`: it is no such column.
+pub fn unit_in(table: &MetricTable, place: usize, catalog: &Catalog) -> Option<ColumnKind> {
+    let rows = &table.metric.table;
+    let aggregate = aggregate_at(table, place)?;
+    let is_minor = |column: usize| catalog.money().is_in_minor_units(&rows.columns[column].name);
+    let is_count = matches!(aggregate.function, Function::Count | Function::CountDistinct);
+    if is_count || !aggregate.argument.as_ref()?.columns().into_iter().any(is_minor) {
+        return None;
+    }
+    match kind_of_aggregate(aggregate, rows, catalog) {
+        ColumnKind::Unsummable => Some(ColumnKind::UnclearAmount),
+        kind => Some(kind),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Measure;
 use super::branch::{Branch, BranchColumn, BranchShape, QueryTimes};
-use super::part::Part;
+use super::part::{Part, PartMoney};
 use super::source::MeasureSource;
 use crate::sql::builder::{SqlExpr, SqlFrom, column};
 
@@ -16,18 +16,28 @@ const COUNTS: &str = "row counts";
 #[derive(Debug, Clone)]
 pub struct RowsBehind {
     parts: Vec<Arc<Part>>,
+    /// What the measure takes for that of their amounts.
+    pub currency: Option<String>,
 }
 
 impl Measure {
     /// Behind a metric are the rows of its table.
     pub fn counted_rows(&self) -> Vec<RowsBehind> {
-        let unconverted = |part: &Arc<Part>| {
-            let part = part.over_rows.as_ref().unwrap_or(part);
-            Arc::new(Part { money: None, exchange: None, ..Part::clone(part) })
+        let all: Vec<_> =
+            self.formula.parts().into_iter().map(|part| part.over_rows.as_ref().unwrap_or(part)).collect();
+        let currency = |source: &MeasureSource| {
+            all.iter().filter(|part| *part.source == *source).find_map(|part| match &part.money {
+                Some(PartMoney::In(code)) => code.clone(),
+                _ => None,
+            })
         };
-        let parts: Vec<_> = self.formula.parts().into_iter().map(unconverted).collect();
-        let branches = Branch::all_of(&parts.iter().collect::<Vec<_>>());
-        branches.into_iter().map(|it| RowsBehind { parts: it.parts.into_iter().cloned().collect() }).collect()
+        let unconverted = |part: &&Arc<Part>| Arc::new(Part { money: None, exchange: None, ..Part::clone(part) });
+        let parts: Vec<_> = all.iter().map(unconverted).collect();
+        let branches = Branch::all_of(&parts.iter().collect::<Vec<_>>()).into_iter().map(|branch| RowsBehind {
+            currency: currency(&branch.parts[0].source),
+            parts: branch.parts.into_iter().cloned().collect(),
+        });
+        branches.collect()
     }
 }
 

@@ -349,8 +349,8 @@ impl<'a> Definer<'a> {
         if let Some(filter) = &computed.filter {
             value = value.only_if(filter.clone().into());
         }
-        let money = money.map(|it| it.money);
         let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope.config);
+        let money = money.map(|it| it.money);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
@@ -375,13 +375,16 @@ impl<'a> Definer<'a> {
         &self,
         call: &MeasureAggregate,
         inputs: &[usize],
-        money: Option<&PartMoney>,
+        money: Option<&AggregatedMoney>,
         source: &MeasureSource,
         config: &MeasureConfig,
     ) -> Option<Ambiguity> {
         let is_count = matches!(call.like(), Function::Count | Function::CountDistinct);
         let argument = call.argument.as_ref().filter(|_| !is_count)?;
-        let is_by_row = money.is_some_and(|money| !matches!(money, PartMoney::In(_)));
+        // The row's currency gives the worth of a minor unit, whatever the measure's own is.
+        let is_by_row = money.is_some_and(|it| {
+            !matches!(it.money, PartMoney::In(_)) || it.is_in_minor_units && source.currency_column().is_some()
+        });
         // Without currencies and units, the number is the same whatever it is.
         let has_units = money.is_some() && !self.catalog.money().minor_units.is_empty() && config.currency.is_none();
         let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
@@ -390,7 +393,9 @@ impl<'a> Definer<'a> {
             matches!(call.like(), Function::Sum | Function::Avg) && source.repeats(argument, call.filter.as_ref());
         let misread = source.misread_amounts(inputs, is_by_row);
         let unclear = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
-        misread.or(unclear).or_else(|| repeats.then(|| Ambiguity::Repeated(argument.to_string())))
+        let converted = is_by_row && source.may_convert(argument, inputs);
+        let converted = converted.then(|| Ambiguity::Converted(argument.to_string()));
+        misread.or(unclear).or(converted).or_else(|| repeats.then(|| Ambiguity::Repeated(argument.to_string())))
     }
 
     /// Of an aggregate over this.

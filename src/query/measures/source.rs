@@ -15,7 +15,8 @@ use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
 use super::ambiguity::Ambiguity;
-use super::column_kinds::{ColumnRisks, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
+use super::amounts::may_convert;
+use super::column_kinds::{ColumnRisks, SourceFactors, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
 use super::metric_texts;
 use super::value_rows::{ValueRole, ValueRows};
 use crate::relational::view_plan;
@@ -145,7 +146,7 @@ impl MeasureSource {
             name: metric.name.to_string(),
             tables: own.iter().map(|table| (table.window, table.name.to_string())).collect(),
             columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, catalog)).collect(),
-            risks: risks_in(own[0]),
+            risks: risks_in(own[0], catalog),
             guessed_columns: None,
             time: Some(WINDOW_START.into()),
             filter: None,
@@ -185,7 +186,7 @@ impl MeasureSource {
         let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
         let time = table.has_time().then_some(0);
         let source = Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog);
-        Ok(Self { risks: risks_in(rows), ..source })
+        Ok(Self { risks: risks_in(rows, catalog), ..source })
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -211,6 +212,10 @@ impl MeasureSource {
         let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
         let mut source = Self::of_relation(name, schema.clone(), columns, time, view.owner.clone(), catalog);
         source.risks = stacker::grow(PLANNER_STACK_BYTES, || risks_of_view(&plan, catalog));
+        // 0.3.0 had no minor units, so no definition needs a guess in their place.
+        let kept =
+            |(guessed, own): (ColumnKind, &ColumnKind)| if *own == ColumnKind::MinorAmount { *own } else { guessed };
+        let guessed: Vec<_> = guessed.into_iter().zip(&source.columns).map(kept).collect();
         source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
         if time.is_some_and(|time| origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows())) {
             source.clocks = SourceClocks::Cluster;
@@ -283,14 +288,28 @@ impl MeasureSource {
         let name = |column: &usize| self.schema.field(*column).name().clone();
         let is_foreign =
             |it: &&usize| is_by_row && self.columns[**it].is_money() && self.risks[**it].has_foreign_currency;
-        let mixed = columns.iter().find(|it| self.risks[**it].mixes_units).map(name).map(Ambiguity::Units);
-        mixed.or_else(|| columns.iter().find(is_foreign).map(name).map(Ambiguity::Currency))
+        let has_other_unit = |it: &&usize| match (self.risks[**it].unit, self.columns[**it]) {
+            (ColumnKind::Plain, _) => false,
+            (ColumnKind::UnclearAmount, _) => true,
+            (unit, kind) => (unit == ColumnKind::MinorAmount) != (kind == ColumnKind::MinorAmount),
+        };
+        let units = columns.iter().find(has_other_unit).map(name).map(Ambiguity::Units);
+        units.or_else(|| columns.iter().find(is_foreign).map(name).map(Ambiguity::Currency))
     }
 
-    /// Why rows that show these columns beside their currency are never exact, with the way out.
-    pub fn misread_rows(&self, columns: &[String]) -> Option<String> {
+    /// May this amount be in another currency than its row's? `inputs`: its columns.
+    pub(super) fn may_convert(&self, amount: &ast::Expr, inputs: &[usize]) -> bool {
+        let currency = self.currency_column().and_then(|name| place_of(name, &self.schema));
+        inputs.iter().any(|column| self.risks[*column].may_be_converted)
+            || may_convert(amount, &SourceFactors { schema: &self.schema, currency, risks: &self.risks })
+    }
+
+    /// Why rows that show these columns beside their currency are never exact, with the way out. `fixed`: as for `minor_unit`.
+    pub fn misread_rows(&self, columns: &[String], fixed: Option<&str>, catalog: &Catalog) -> Option<String> {
         let columns: Vec<_> = columns.iter().filter_map(|name| place_of(name, &self.schema)).collect();
-        self.misread_amounts(&columns, true).map(|ambiguity| ambiguity.to_string())
+        let has_minor_units = columns.iter().any(|it| self.columns[*it] == ColumnKind::MinorAmount);
+        let misread = self.misread_amounts(&columns, true).map(|ambiguity| ambiguity.to_string());
+        misread.or_else(|| self.minor_unit(fixed, catalog).err().filter(|_| has_minor_units))
     }
 
     /// Would a sum of `argument` count one value for several rows?
@@ -300,12 +319,20 @@ impl MeasureSource {
         !is_chosen && ValueRows::over_source(argument, &column).repeats_in_source()
     }
 
-    /// The worth of a minor unit in each row. `fixed`: the currency of all rows, if the definition names one.
+    /// The worth of a minor unit in each row. `fixed`: the currency that the definition names, for rows without a code.
     pub fn minor_unit(&self, fixed: Option<&str>, catalog: &Catalog) -> Result<SqlExpr, String> {
         let is_text = |column| self.schema.field_with_name(column).is_ok_and(|it| *it.data_type() == DataType::Utf8);
-        let code = match (fixed, self.currency_column()) {
-            (None, Some(name)) if is_text(name) => column(name).or_else(text("")),
-            (None, Some(column)) => return Err(format!("minor units need a code such as EUR in '{column}'")),
+        let code = match (&self.currency, fixed) {
+            (SourceCurrency::Lost, _) => {
+                let name = &self.name;
+                return Err(format!(
+                    "minor units need their row's currency, which '{name}' leaves out; add its column"
+                ));
+            }
+            (SourceCurrency::Column(name), _) if is_text(name) => column(name).or_else(text(fixed.unwrap_or_default())),
+            (SourceCurrency::Column(name), None) => {
+                return Err(format!("minor units need a code such as EUR in '{name}'"));
+            }
             _ => text(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
         };
         Ok(call(MINOR_UNIT, [code]))

@@ -138,6 +138,16 @@ fn a_measure_that_may_make_whole_units_a_second_time_is_refused() {
 }
 
 #[test]
+fn minor_units_without_their_rows_currency_are_refused_whatever_currency_the_measure_names() {
+    let of_metric = "[measure]\nm = { from = 'mixed', value = 'sum(price)', currency = 'USD' }";
+    let view = "[measure]\nm = { from = 'lines', value = 'sum(doubled)', currency = 'USD' }";
+    let money = "[money]\nminor_units = ['price']\namounts = []\n";
+    assert_eq!(measure(&format!("{money}{of_metric}"), "m").sources()[0].read_as(), "sales", "its rows have it");
+    let mistake = catalog(&format!("{money}{view}")).expect_err(view);
+    assert!(mistake.reason.contains("need their row's currency"), "{mistake:?}");
+}
+
+#[test]
 fn without_rows_a_measure_is_its_arithmetic_over_zeros() {
     use arrow::util::display::array_value_to_string;
     for (value, expected) in [("sold.n", "0"), ("2 * (sold.n + 50)", "100"), ("sold.n / sold.n", ""), ("sold.mean", "")]

@@ -1,33 +1,32 @@
 //! Follows money through a view's plan, so that a computed column means what the same expression over its table would. Pure.
 //!
 //! Invariant: an amount that the view may have converted itself is unclear, and so is all money that is computed from it.
+//! Only `minor_unit` changes a unit.
 
 use std::collections::BTreeMap;
 
-use arrow::datatypes::{DataType, Field};
+use arrow::datatypes::DataType;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::Function;
-use sqlparser::ast::{self, BinaryOperator};
+use sqlparser::ast;
 
-use super::amounts;
-use super::column_kinds::{kind_in, kind_of};
+use super::amounts::{self, Factors, may_convert};
+use super::column_kinds::{kind_in, unit_in};
 use super::source::ColumnKind;
-use super::unit_scales::{may_be_scale, may_make_whole_units};
+use super::unit_scales::may_be_scale;
 use crate::relational::RelationalPlan;
 use crate::relational::columns::{ColumnNumber, QueryColumns};
 use crate::relational::plan::{
     GroupCall, GroupFunction, PlanNode, PlanOperator, Recursion, SubqueryResult, TableScan, WindowFunction,
 };
 use crate::relational::scalar::Scalar;
-use crate::relational::trees::has_part;
-use crate::sql::rewrite::children;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Meaning {
     pub kind: ColumnKind,
-    /// Like `kind`, but it tells only minor from whole units. It is unclear if there are both.
-    unit: ColumnKind,
+    /// Like `kind`, but it tells only minor from whole units. It is unclear if there are both, or if it may have changed.
+    pub unit: ColumnKind,
     /// The first one that its values come from.
     table: Option<MetricTableId>,
     /// That table has a currency in each row, as one of exchange rates has.
@@ -37,13 +36,7 @@ pub struct Meaning {
     is_scale: bool,
 }
 
-impl Meaning {
-    pub fn mixes_units(&self) -> bool {
-        self.unit == ColumnKind::UnclearAmount
-    }
-}
-
-struct Meanings<'a> {
+pub struct Meanings<'a> {
     plan: &'a RelationalPlan,
     catalog: &'a Catalog,
     known: BTreeMap<ColumnNumber, Meaning>,
@@ -51,19 +44,19 @@ struct Meanings<'a> {
     joins_by_currency: bool,
 }
 
-/// For each column of the result. It needs a stack of `PLANNER_STACK_BYTES`.
-pub fn meanings(plan: &RelationalPlan, catalog: &Catalog) -> Vec<Meaning> {
-    let mut meanings = Meanings { plan, catalog, known: BTreeMap::new(), joins_by_currency: false };
-    plan.facts.shared.iter().chain([&plan.result]).for_each(|relation| meanings.follow(&relation.plan));
-    plan.result.columns.iter().map(|column| meanings.of(*column)).collect()
-}
+impl<'a> Meanings<'a> {
+    /// It needs a stack of `PLANNER_STACK_BYTES`.
+    pub fn new(plan: &'a RelationalPlan, catalog: &'a Catalog) -> Self {
+        let mut meanings = Self { plan, catalog, known: BTreeMap::new(), joins_by_currency: false };
+        plan.facts.shared.iter().chain([&plan.result]).for_each(|relation| meanings.follow(&relation.plan));
+        meanings
+    }
 
-impl Meanings<'_> {
     fn columns(&self) -> &QueryColumns {
         &self.plan.facts.columns
     }
 
-    fn of(&self, column: ColumnNumber) -> Meaning {
+    pub fn of(&self, column: ColumnNumber) -> Meaning {
         self.known.get(&column).copied().unwrap_or_default()
     }
 
@@ -95,7 +88,7 @@ impl Meanings<'_> {
             }
             PlanOperator::Compute(all) => {
                 for (column, scalar) in all {
-                    self.known.insert(*column, self.of_scalar(scalar, *column));
+                    self.known.insert(*column, self.of_scalar(scalar));
                 }
             }
             PlanOperator::Group(group) => group.calls.iter().for_each(|call| self.aggregate(call.output, call)),
@@ -136,7 +129,7 @@ impl Meanings<'_> {
             };
             let meaning = Meaning {
                 kind,
-                unit: kind,
+                unit: unit_in(&scan.table, place, self.catalog).unwrap_or(kind),
                 table: Some(scan.table.id),
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),
@@ -153,50 +146,50 @@ impl Meanings<'_> {
     fn aggregate(&mut self, output: ColumnNumber, call: &GroupCall) {
         let counts = matches!(call.function, GroupFunction::Plain(Function::Count | Function::CountDistinct));
         if let Some(argument) = call.argument.as_ref().filter(|_| !counts) {
-            self.known.insert(output, self.of_scalar(argument, output));
+            self.known.insert(output, self.of_scalar(argument));
         }
     }
 
-    /// `output` gets its values.
-    fn of_scalar(&self, scalar: &Scalar, output: ColumnNumber) -> Meaning {
+    fn of_scalar(&self, scalar: &Scalar) -> Meaning {
         if let Some(column) = scalar.as_column() {
             return self.of(column);
         }
         let input = |name: &str| scalar.inputs.iter().find(|it| it.to_string() == name).map(|it| self.of(*it));
         let kind = match amounts::kind(&scalar.ast, &|name| input(name).unwrap_or_default().kind) {
             _ if !scalar.expr.data_type().is_numeric() => ColumnKind::Plain,
-            Some(kind) if !kind.is_money() || !self.may_convert(&scalar.ast) => kind,
+            Some(kind) if !kind.is_money() || !may_convert(&scalar.ast, self) => kind,
             _ => ColumnKind::UnclearAmount,
         };
         let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
         let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
         let is_scale = !kind.is_money() && (may_be_scale(&scalar.ast) || first.is_scale);
-        Meaning { kind, unit: self.unit(scalar, output), is_currency: false, is_scale, ..first }
+        Meaning { kind, unit: self.unit(scalar), is_currency: false, is_scale, ..first }
     }
 
-    /// An expression that scales by a number has the unit that `[money]` gives to its name.
-    fn unit(&self, scalar: &Scalar, output: ColumnNumber) -> ColumnKind {
-        use ColumnKind::{MinorAmount, Plain, UnclearAmount};
-        let output = &self.columns()[output];
-        let named = kind_of(&Field::new(&output.name, output.data_type.clone(), true), self.catalog);
-        let units = || scalar.inputs.iter().map(|input| self.of(*input).unit);
-        let has = |mut is_it: fn(&ast::Expr) -> bool| has_part(&mut (*scalar.ast).clone(), &mut is_it);
+    fn unit(&self, scalar: &Scalar) -> ColumnKind {
+        use ColumnKind::{LikelyAmount, MinorAmount, Plain, UnclearAmount};
+        let has = |unit| scalar.inputs.iter().any(|input| self.of(*input).unit == unit);
         let input = |name: &str| scalar.inputs.iter().find(|it| it.to_string() == name).map(|it| self.of(*it).unit);
-        let keeps_name =
-            scalar.inputs.iter().any(|input| self.columns()[*input].name.eq_ignore_ascii_case(&output.name));
         match amounts::kind(&scalar.ast, &|name| input(name).unwrap_or_default()) {
-            _ if !output.data_type.is_numeric() => Plain,
+            _ if !scalar.expr.data_type().is_numeric() => Plain,
             Some(Plain) => Plain,
-            _ if units().any(|unit| unit == UnclearAmount) => UnclearAmount,
-            // That name is in `[money]` for the table's column, and says nothing of this one.
-            _ if keeps_name && named == MinorAmount && (has(may_make_whole_units) || self.may_convert(&scalar.ast)) => {
-                UnclearAmount
-            }
-            _ if named.is_money() && has(scales) => named,
+            _ if has(UnclearAmount) => UnclearAmount,
+            // A rate is for whole units, and the two currencies may differ in their digits.
+            Some(MinorAmount) if may_convert(&scalar.ast, self) => UnclearAmount,
             Some(unit) => unit,
-            None if amounts::common(units()).is_none() && !has(divides) => UnclearAmount,
-            None => named,
+            None if has(MinorAmount) => UnclearAmount,
+            None => LikelyAmount,
         }
+    }
+}
+
+impl Factors<ColumnNumber> for Meanings<'_> {
+    fn column(&self, identifier: &ast::Expr) -> Option<ColumnNumber> {
+        ColumnNumber::of(identifier)
+    }
+
+    fn is_currency(&self, column: ColumnNumber) -> bool {
+        self.of(column).is_currency
     }
 
     /// An exchange rate has fractions. What makes whole units of minor ones may be a whole number, if it divides.
@@ -209,51 +202,5 @@ impl Meanings<'_> {
             && (own.is_by_currency || self.joins_by_currency);
         is_minor && own.is_scale
             || amount.kind.is_money() && is_looked_up && (self.has_fractions(factor) || is_minor && is_divisor)
-    }
-
-    /// Does it multiply or divide money by what may be an exchange rate, or the worth of a minor unit?
-    fn may_convert(&self, expr: &ast::Expr) -> bool {
-        let mut expr = expr.clone();
-        let reads_currency = columns_in(&mut expr).into_iter().any(|column| self.of(column).is_currency);
-        let mut rest = vec![&mut expr];
-        while let Some(part) = rest.pop() {
-            if let ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } =
-                part
-            {
-                let others = columns_in(right);
-                let is_quotient = *op == BinaryOperator::Divide;
-                let has_rate = |one| {
-                    others
-                        .iter()
-                        .any(|other| self.is_rate_for(one, *other, is_quotient) || self.is_rate_for(*other, one, false))
-                };
-                if reads_currency || columns_in(left).into_iter().any(has_rate) {
-                    return true;
-                }
-            }
-            rest.extend(children(part));
-        }
-        false
-    }
-}
-
-/// By a power of ten, as between minor and whole units.
-fn scales(expr: &ast::Expr) -> bool {
-    let is_scale = |side: &ast::Expr| {
-        let digits = side.to_string();
-        [0.001, 0.01, 100.0, 1000.0].iter().any(|scale: &f64| digits.parse() == Ok(*scale))
-    };
-    matches!(expr, ast::Expr::BinaryOp { left, op: BinaryOperator::Multiply | BinaryOperator::Divide, right }
-        if is_scale(left) || is_scale(right))
-}
-
-fn divides(expr: &ast::Expr) -> bool {
-    matches!(expr, ast::Expr::BinaryOp { op: BinaryOperator::Divide, .. })
-}
-
-fn columns_in(expr: &mut ast::Expr) -> Vec<ColumnNumber> {
-    match ColumnNumber::of(expr) {
-        Some(column) => vec![column],
-        None => children(expr).into_iter().flat_map(columns_in).collect(),
     }
 }

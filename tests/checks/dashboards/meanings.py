@@ -18,6 +18,11 @@ VIEWS = {
     "mixed": "select seller, at, currency, cents x from items union all select seller, at, currency, fee from items",
     "paired": "select a.seller, a.at, a.currency, b.fee from items a join items b on b.id = a.id + 1",
     "converted": "select seller, at, i.currency, fee * rate as dollars from items i join rates r using (currency)",
+    "rated": "select seller, at, i.currency, cents, fee, rate, cents * rate as raw,"
+    " cents * minor_unit(i.currency) * rate as dollars from items i join rates r using (currency)",
+    "yen": "select seller, at, currency, cents * 0.02 as x from items where id = 2",
+    "named": "select seller, at, currency, 2 * cents as fee from items",
+    "bare": "select seller, at, cents from items",
 }
 MEASURES = {
     "sales": ("value = 'items.cents'", "150"),
@@ -30,6 +35,13 @@ MEASURES = {
     "fees": ("from = 'lines', value = 'sum(fees)'", "16"),
     "said": ("from = 'converted', value = 'sum(dollars)', currency = 'USD'", "8"),
     "unsaid": ("from = 'converted', value = 'sum(dollars)'", None),
+    "whole_first": ("from = 'rated', value = 'sum(dollars)', currency = 'USD'", "150"),
+    "rated_cents": ("from = 'rated', value = 'sum(raw)', currency = 'USD'", None),
+    "rated_here": ("from = 'rated', value = 'sum(fee * rate)', currency = 'USD'", "8"),
+    "rated_twice": ("from = 'rated', value = 'sum(fee * rate)'", None),
+    "of_yen": ("from = 'yen', value = 'sum(x)', currency = 'USD'", "100"),
+    "renamed": ("from = 'named', value = 'sum(fee)'", "300"),
+    "shipped": ("from = 'parcels', value = 'sum(cents)', currency = 'JPY'", "700"),
     "two_units": ("from = 'mixed', value = 'sum(x)'", None),
     "mispaired": ("from = 'paired', value = 'max(fee)'", None),
     "all_rows": ("from = 'table.items', value = 'count(*)'", "4"),
@@ -53,6 +65,13 @@ name = "rates"
 key = ["currency"]
 columns = {{ currency = "text", rate = "decimal(12,6)" }}
 
+[[table]]
+name = "parcels"
+key = ["id"]
+partition_by = "seller"
+time = "at"
+columns = {{ id = "int", seller = "int", cents = "int", at = "date" }}
+
 [[metric]]
 name = "items"
 table = "items"
@@ -73,7 +92,12 @@ tiles = [{{ figures = {list(MEASURES)} }}, {{ rows = "items", columns = ["cents"
 
 [[dashboard]]
 name = "paired"
-tiles = [{{ rows = "paired", columns = ["fee"] }}, {{ rows = "paired", columns = ["at"] }}]
+tiles = [
+    {{ rows = "paired", columns = ["fee"] }},
+    {{ rows = "paired", columns = ["at"] }},
+    {{ rows = "bare", columns = ["cents"] }},
+    {{ rows = "converted", columns = ["dollars"] }},
+]
 
 [measure]
 """
@@ -123,8 +147,10 @@ PAIRS = "from orders o join orders b on b.id = o.cents"
 UNITS = "o.currency, cents from orders o union all select seller, at, currency,"
 CODED = "o.currency, o.shipping as x from orders o join"
 ANY_CASE = "collate utf8mb4_general_ci"
+RATE = "if(currency = 'JPY', 0.02, 1)"
 FOREIGN = "currency may not be that of"
 CONVERTED = "may be no money, or converted already"
+OTHER_UNIT = "may have both minor and whole units, or not those of its name"
 REPEATED = "may count several times"
 # What a view selects beside the seller and the time, a measure over it, and what `config check` says of that.
 SOUNDNESS = [
@@ -142,8 +168,9 @@ SOUNDNESS = [
     ("currency, shipping x from orders o union all select seller, at, 'USD', price from items", "sum(x)", FOREIGN),
     (f"o.currency, i.price as x {LINES}", "sum(x)", None),
     ("currency, price as x from orders o join fees f on f.order_id = o.id", "sum(x)", None),
-    (f"{UNITS} shipping from orders", "sum(cents)", "both minor and whole units"),
-    (f"{UNITS} shipping * 100 as cents from orders", "sum(cents)", None),
+    (f"{UNITS} shipping from orders", "sum(cents)", OTHER_UNIT),
+    (f"{UNITS} shipping * 100 as cents from orders", "sum(cents)", OTHER_UNIT),
+    (f"{UNITS} shipping / minor_unit(currency) from orders", "sum(cents)", None),
     (f"o.currency, o.shipping as x {LINES}", "sum(x)", REPEATED),
     (f"o.currency, o.shipping as x {LINES}", "avg(x)", REPEATED),
     (f"o.currency, o.shipping as x {LINES}", "max(x) / count(distinct x)", None),
@@ -166,12 +193,17 @@ SOUNDNESS = [
     (f"{CODED} codes on cast(code as bigint) = cents", "sum(x)", REPEATED),
     (f"{CODED} (select distinct code from codes) c on code = coupon {ANY_CASE}", "sum(x)", REPEATED),
     (f"{CODED} (select distinct code {ANY_CASE} as code from codes) c on code = coupon", "sum(x)", None),
-    ("currency, cents * 0.01 as x from orders o", "sum(x)", None),
-    ("currency, cents * 0.01 as whole from orders o", "sum(whole)", CONVERTED),
-    ("currency, cents / 100.0 as cents from orders o", "sum(cents)", "not those of its name"),
+    ("currency, cents * minor_unit(currency) + shipping as whole from orders o", "sum(whole)", None),
+    ("currency, cents * 0.01 as x from orders o", "sum(x)", OTHER_UNIT),
+    ("currency, cents * 0.01 as whole from orders o", "sum(whole)", OTHER_UNIT),
+    ("currency, cents / 100.0 as cents from orders o", "sum(cents)", OTHER_UNIT),
+    ("currency, shipping * 100 as cents from orders o", "sum(cents)", OTHER_UNIT),
     ("currency, cents * 2 as cents from orders o", "sum(cents)", None),
-    ("currency, cents / (select 100) as whole from orders o", "sum(whole)", CONVERTED),
-    ("currency, cents / rank as whole from orders o join codes on code = currency", "sum(whole)", CONVERTED),
+    ("currency, cents / (select 100) as whole from orders o", "sum(whole)", OTHER_UNIT),
+    ("currency, cents / rank as whole from orders o join codes on code = currency", "sum(whole)", OTHER_UNIT),
+    (f"currency, shipping * {RATE} as dollars from orders o", "sum(dollars)", CONVERTED),
+    ("currency, shipping from orders o", f"sum(shipping * {RATE})", "may be converted already"),
+    ("currency, shipping from orders o", "sum(2 * shipping) filter (where currency = 'EUR')", None),
     ("currency, shipping as x from items o", "sum(x)", REPEATED),
     ("currency, sum(shipping) as x from orders o group by o.seller, o.at, currency, rollup (id)", "sum(x)", REPEATED),
 ]
@@ -180,7 +212,8 @@ INHERITED = """
 name = "sold"
 table = "items"
 group_by = ["currency"]
-select = ["sum(price) as price", "sum(shipping) as shipping", "max(shipping) as most"]
+select = ["sum(price) as price", "sum(shipping) as shipping", "max(shipping) as most",
+    "sum(price * if(currency = 'JPY', 0.02, 1)) as dollars"]
 windows = ["day"]
 
 [measure]
@@ -237,7 +270,7 @@ def check_soundness(server: Server, folder: Path) -> None:
     said = never_exact(server, folder, definitions)
     found = [(case, said.get(f"m{n}")) for n, case in enumerate(SOUNDNESS)]
     expect("views", [(case, text) for case, text in found if (case[2] not in (text or "") if case[2] else text)], [])
-    expect("inherited columns", sorted(never_exact(server, folder, INHERITED)), ["m", "sold.shipping"])
+    expect("of a metric", sorted(never_exact(server, folder, INHERITED)), ["m", "sold.dollars", "sold.shipping"])
     expect("keys that a collation makes equal", list(never_exact(server, folder, COLLATED)), ["any_case"])
     expect("a computed column that is no money", never_exact(server, folder, GUESSED), {})
     # 0.3.0 took it for money by its type, and so accepted this sum.
@@ -262,30 +295,37 @@ def check_constants(server: Server) -> None:
     expect("100 dollars in yen", [it["quality"]["exact"] for it in in_yen["measures"]], [False, True])
 
 
+def check_rows(server: Server) -> None:
+    tiles = document(server.request("GET", "/api/v1/dashboards/paired?key=1"))["tiles"]
+    kinds = [[doubt["kind"] for doubt in tile["quality"]["doubts"]] for tile in tiles]
+    expect("rows with another row's currency, or without theirs", kinds, [["ambiguous"], [], ["ambiguous"], []])
+    expect("dollars in a row of yen", tiles[3]["columns"][0]["format"], "number")
+    behind = document(server.request("POST", "/api/v1/measures/rows", {"measure": "shipped"}))
+    shown = [(row["currency"], float(row["cells"][1])) for row in behind["rows"]]
+    expect("rows in their measure's currency", shown, [("JPY", 700)])
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), CONFIG) as server:
         checked = server.run("config", "check", "--config", server.config)
         named = [CONFIG.splitlines()[int(line) - 1].split()[0] for line in re.findall(r"toml:(\d+):", checked.stderr)]
-        expect(
-            "config check",
-            (checked.returncode, named),
-            (0, ["mispaired", "two_units", "unsaid", "which_rows", "tiles"]),
-        )
+        doubted = sorted(name for name, (_, value) in MEASURES.items() if not value)
+        # The last ones are the lines of two tiles.
+        expect("config check", (checked.returncode, named), (0, [*doubted, "{", "{"]))
         check_soundness(server, Path(folder))
         server.start()
         send(server, "rates", "currency,rate", "USD,1", "JPY,0.01", "KWD,3")
         # 85, 50 and 15 dollars.
         rows = ["1,1,USD,8500,1", "2,1,JPY,5000,100", "3,1,KWD,5000,2", "4,1,USD,0,0"]
         send(server, "items", "id,seller,currency,cents,fee,kg,at", *(f"{row},2,{day(2)}" for row in rows))
-        server.exact("select count(*) from converted", 0.1)
+        send(server, "parcels", "id,seller,cents,at", f"1,1,700,{day(2)}")
+        server.exact("select count(*) from converted, parcels", 0.1)
         *figures, latest = document(server.request("GET", "/api/v1/dashboards/all?key=1"))["tiles"]
         for tile in figures:
             check_figure(tile)
         shown = {(row["currency"], float(row["cells"][0])) for row in latest["rows"]}
         expect("rows", shown, {("USD", 85), ("JPY", 5000), ("KWD", 5), ("USD", 0)})
-        paired = document(server.request("GET", "/api/v1/dashboards/paired?key=1"))["tiles"]
-        kinds = [[doubt["kind"] for doubt in tile["quality"]["doubts"]] for tile in paired]
-        expect("rows with another row's currency", kinds, [["ambiguous"], []])
+        check_rows(server)
         expect("in SQL", float(server.exact("select measure(doubled) from measures_day", 0.1)[0][0]), 300)
         check_constants(server)
         quality = server.query("select measure(unsaid) from measures_day")["quality"]

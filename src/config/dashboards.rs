@@ -33,7 +33,7 @@ fn misread_rows(catalog: &Catalog) -> Vec<DefinitionMistake> {
             // A view with several times has the one that is among the columns.
             let mut times = [None].into_iter().chain(columns.iter().map(|name| Some(name.as_str())));
             let source = times.find_map(|time| MeasureSource::named(name, time, catalog).ok());
-            let Some(reason) = source.and_then(|source| source.misread_rows(columns, None, catalog)) else { continue };
+            let Some(reason) = source.and_then(|source| source.misread_rows(columns, catalog)) else { continue };
             let reason = format!("dashboard '{}': the rows of '{name}' are never exact: {reason}", dashboard.name);
             found.push(DefinitionMistake::at(&["dashboard", &place.to_string(), "tiles", &index.to_string()], reason));
         }

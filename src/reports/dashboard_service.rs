@@ -138,7 +138,7 @@ impl ReportRun<'_> {
         self.name(tiles::unnamed(tile)).await.iter().for_each(|names| quality.merge(names));
         kind.measures_and_goal().for_each(|measure| self.judge(measure, &mut quality));
         match &kind {
-            TileKind::Rows { source, columns, .. } => self.judge_rows(source, columns, None, &mut quality),
+            TileKind::Rows { source, columns, .. } => self.judge_rows(source, columns, &mut quality),
             _ => self.judge_clocks(&kind.sources(), &mut quality),
         }
         tile.quality = quality;

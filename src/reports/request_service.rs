@@ -117,7 +117,7 @@ impl ReportRun<'_> {
         let select = list.counted(counted, &request.scope, request.times.clone());
         let answer = self.answer(select, RowReach::of(request.measure)).await?;
         let mut quality = answer.quality;
-        self.judge_rows(source, &columns, currency, &mut quality);
+        self.judge_rows(source, &columns, &mut quality);
         let period = &request.scope.period;
         let unclear = period.unclear_hours(request.measure, request.times != period.instants(AFTER));
         for hours in unclear.into_iter().filter(|it| it.contains(&request.times.start)) {

@@ -1,6 +1,7 @@
 //! Single rows: those of a tile, and those behind a figure. Pure.
 //!
 //! Invariant: rows that tie never change places between two answers. An amount is in whole units of its row's own currency.
+//! One that may be in another is a plain number, as it is stored.
 
 use std::ops::Range;
 
@@ -28,7 +29,7 @@ use crate::values::text_of;
 pub struct RowList<'a> {
     pub source: &'a MeasureSource,
     pub columns: &'a [String],
-    /// That of rows without one, if their measure names it.
+    /// That of their measure, if it has one for all rows.
     pub currency: Option<&'a str>,
     pub offset: usize,
     pub limit: usize,
@@ -45,11 +46,17 @@ pub fn all_columns(source: &MeasureSource, has_one_key: bool) -> Vec<String> {
 }
 
 impl RowList<'_> {
+    fn kind_of(&self, name: &str) -> ColumnKind {
+        let source = self.source;
+        let kind = place_of(name, &source.schema).map_or(ColumnKind::Plain, |place| source.columns[place]);
+        let may_be_converted = self.currency.is_some() || kind == ColumnKind::UnclearAmount;
+        if may_be_converted && source.currency != SourceCurrency::None { ColumnKind::Plain } else { kind }
+    }
+
     fn selected(&self) -> Vec<SqlExpr> {
         let source = self.source;
         let shown = |name: &str| {
-            let is_minor =
-                place_of(name, &source.schema).is_some_and(|it| source.columns[it] == ColumnKind::MinorAmount);
+            let is_minor = self.kind_of(name) == ColumnKind::MinorAmount;
             let unit = is_minor.then(|| source.minor_unit(self.currency, self.catalog).ok()).flatten();
             unit.map_or_else(|| column(name), |unit| column(name).times(unit))
         };
@@ -98,7 +105,6 @@ impl RowList<'_> {
 
     pub fn shown_columns(&self, rows: &RecordBatch, language: &str) -> Vec<ShownColumn> {
         let shown = |(place, name): (usize, &String)| {
-            let kind = self.source.schema.index_of(name).map(|column| self.source.columns[column]);
             let dimension = self.catalog.presentation().dimension(name);
             let has_names = dimension.is_some_and(|it| it.names.is_some() || !it.values.is_empty());
             let is_id = name == "id" || name.ends_with("_id") || self.source.owner.as_ref() == Some(name);
@@ -107,11 +113,7 @@ impl RowList<'_> {
                 DataType::Timestamp(..) => "time",
                 DataType::Date32 => "day",
                 DataType::Utf8 | DataType::Boolean => "text",
-                // It may be converted, so the row's currency must not label it.
-                _ if matches!(kind, Ok(ColumnKind::UnclearAmount)) && self.source.currency_column().is_some() => {
-                    "number"
-                }
-                _ if kind.as_ref().is_ok_and(|kind| kind.is_money()) => "money",
+                _ if self.kind_of(name).is_money() => "money",
                 _ => "number",
             };
             ShownColumn { name: name.clone(), label: column_label(name, self.catalog, language), format: Some(format) }
@@ -120,8 +122,8 @@ impl RowList<'_> {
     }
 
     pub fn shown_rows(&self, rows: &RecordBatch) -> Vec<ShownRow> {
-        let usual = self.catalog.money().currency.as_deref().filter(|_| self.source.currency == SourceCurrency::None);
-        let fixed = self.currency.or(usual).map(str::to_owned);
+        let fixed = self.currency.or(self.catalog.money().currency.as_deref());
+        let fixed = fixed.filter(|_| self.source.currency == SourceCurrency::None).map(str::to_owned);
         let currencies = rows.columns().get(self.columns.len());
         let row = |row: usize| ShownRow {
             cells: (0..self.columns.len()).map(|place| text_of(rows.column(place), row)).collect(),

@@ -111,16 +111,9 @@ impl<'a> ReportRun<'a> {
         }
     }
 
-    /// `currency`: that of rows without one, if their measure names it.
-    pub fn judge_rows(
-        &self,
-        source: &MeasureSource,
-        columns: &[String],
-        currency: Option<&str>,
-        quality: &mut TileQuality,
-    ) {
+    pub fn judge_rows(&self, source: &MeasureSource, columns: &[String], quality: &mut TileQuality) {
         self.judge_clocks(&[source], quality);
-        if source.misread_rows(columns, currency, self.catalog).is_some() {
+        if source.misread_rows(columns, self.catalog).is_some() {
             quality.add(DoubtKind::Ambiguous, ALL_TIME);
         }
     }

@@ -35,6 +35,8 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
                 (MinorAmount, Multiply, Plain) if is_minor_unit(right) => Some(Amount),
                 (Plain, Multiply, MinorAmount) if is_minor_unit(left) => Some(Amount),
                 (Amount | LikelyAmount, Divide, Plain) if is_minor_unit(right) => Some(MinorAmount),
+                // It is in whole units already.
+                (Amount, Multiply, Plain) if is_minor_unit(right) => None,
                 // It may be a share of the cents, or meant to be in whole units.
                 (MinorAmount, _, Plain) | (Plain, Multiply, MinorAmount) if may_make_whole_units(expr) => None,
                 (left, _, Plain) => Some(left),
@@ -133,6 +135,7 @@ mod tests {
             ("cents + fee", None),
             ("cents * minor_unit(currency) + fee", Some(Amount)),
             ("minor_unit(currency) * cents", Some(Amount)),
+            ("fee * minor_unit(currency)", None),
             ("cents + fee / minor_unit(currency)", Some(MinorAmount)),
             ("price * fee", None),
             ("price / maybe", None),

@@ -349,8 +349,8 @@ impl<'a> Definer<'a> {
         if let Some(filter) = &computed.filter {
             value = value.only_if(filter.clone().into());
         }
-        let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope.config);
         let money = money.map(|it| it.money);
+        let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope.config);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
@@ -375,16 +375,13 @@ impl<'a> Definer<'a> {
         &self,
         call: &MeasureAggregate,
         inputs: &[usize],
-        money: Option<&AggregatedMoney>,
+        money: Option<&PartMoney>,
         source: &MeasureSource,
         config: &MeasureConfig,
     ) -> Option<Ambiguity> {
         let is_count = matches!(call.like(), Function::Count | Function::CountDistinct);
         let argument = call.argument.as_ref().filter(|_| !is_count)?;
-        // The row's currency gives the worth of a minor unit, whatever the measure's own is.
-        let is_by_row = money.is_some_and(|it| {
-            !matches!(it.money, PartMoney::In(_)) || it.is_in_minor_units && source.currency_column().is_some()
-        });
+        let is_by_row = money.is_some_and(|money| !matches!(money, PartMoney::In(_)));
         // Without currencies and units, the number is the same whatever it is.
         let has_units = money.is_some() && !self.catalog.money().minor_units.is_empty() && config.currency.is_none();
         let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
@@ -419,7 +416,7 @@ impl<'a> Definer<'a> {
             None if source.columns.contains(&ColumnKind::MinorAmount) => {
                 return Err(format!(
                     "it is unclear whether '{argument}' is in minor units. Leave out what divides by a power of ten, put a \
-                     share in parentheses as in `cents * (percent / 100)`, or name a view's column for it in [money]"
+                     share in parentheses as in `cents * (percent / 100)`, or multiply by minor_unit(currency) first"
                 ));
             }
             None if has_currencies && config.currency.is_none() => {

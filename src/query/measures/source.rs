@@ -304,12 +304,12 @@ impl MeasureSource {
             || may_convert(amount, &SourceFactors { schema: &self.schema, currency, risks: &self.risks })
     }
 
-    /// Why rows that show these columns beside their currency are never exact, with the way out. `fixed`: as for `minor_unit`.
-    pub fn misread_rows(&self, columns: &[String], fixed: Option<&str>, catalog: &Catalog) -> Option<String> {
+    /// Why rows that show these columns beside their currency are never exact, with the way out.
+    pub fn misread_rows(&self, columns: &[String], catalog: &Catalog) -> Option<String> {
         let columns: Vec<_> = columns.iter().filter_map(|name| place_of(name, &self.schema)).collect();
         let has_minor_units = columns.iter().any(|it| self.columns[*it] == ColumnKind::MinorAmount);
         let misread = self.misread_amounts(&columns, true).map(|ambiguity| ambiguity.to_string());
-        misread.or_else(|| self.minor_unit(fixed, catalog).err().filter(|_| has_minor_units))
+        misread.or_else(|| self.minor_unit(None, catalog).err().filter(|_| has_minor_units))
     }
 
     /// Would a sum of `argument` count one value for several rows?
@@ -319,21 +319,19 @@ impl MeasureSource {
         !is_chosen && ValueRows::over_source(argument, &column).repeats_in_source()
     }
 
-    /// The worth of a minor unit in each row. `fixed`: the currency that the definition names, for rows without a code.
+    /// The worth of a minor unit in each row. `fixed`: the currency of all amounts, if the definition names one.
     pub fn minor_unit(&self, fixed: Option<&str>, catalog: &Catalog) -> Result<SqlExpr, String> {
         let is_text = |column| self.schema.field_with_name(column).is_ok_and(|it| *it.data_type() == DataType::Utf8);
         let code = match (&self.currency, fixed) {
-            (SourceCurrency::Lost, _) => {
-                let name = &self.name;
+            (SourceCurrency::None, _) => text(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
+            (_, Some(code)) => {
                 return Err(format!(
-                    "minor units need their row's currency, which '{name}' leaves out; add its column"
+                    "its minor units may be those of {code}, or of their row's currency. Multiply them by \
+                     minor_unit('{code}') or by minor_unit(currency), before any rate"
                 ));
             }
-            (SourceCurrency::Column(name), _) if is_text(name) => column(name).or_else(text(fixed.unwrap_or_default())),
-            (SourceCurrency::Column(name), None) => {
-                return Err(format!("minor units need a code such as EUR in '{name}'"));
-            }
-            _ => text(fixed.or(catalog.money().currency.as_deref()).unwrap_or_default()),
+            (SourceCurrency::Column(name), None) if is_text(name) => column(name).or_else(text("")),
+            _ => return Err(format!("minor units need a column of '{}' with a code such as EUR", self.name)),
         };
         Ok(call(MINOR_UNIT, [code]))
     }

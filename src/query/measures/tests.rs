@@ -138,13 +138,16 @@ fn a_measure_that_may_make_whole_units_a_second_time_is_refused() {
 }
 
 #[test]
-fn minor_units_without_their_rows_currency_are_refused_whatever_currency_the_measure_names() {
-    let of_metric = "[measure]\nm = { from = 'mixed', value = 'sum(price)', currency = 'USD' }";
-    let view = "[measure]\nm = { from = 'lines', value = 'sum(doubled)', currency = 'USD' }";
-    let money = "[money]\nminor_units = ['price']\namounts = []\n";
-    assert_eq!(measure(&format!("{money}{of_metric}"), "m").sources()[0].read_as(), "sales", "its rows have it");
-    let mistake = catalog(&format!("{money}{view}")).expect_err(view);
-    assert!(mistake.reason.contains("need their row's currency"), "{mistake:?}");
+fn minor_units_that_may_be_of_either_of_two_currencies_are_refused_until_the_measure_says_which() {
+    let define = |from: &str, value: &str| {
+        let measure = format!("m = {{ from = '{from}', value = \"{value}\", currency = 'USD' }}");
+        format!("[money]\nminor_units = ['price']\n[measure]\n{measure}")
+    };
+    for (from, column) in [("sales", "price"), ("sold", "price"), ("lines", "doubled")] {
+        let mistake = catalog(&define(from, &format!("sum({column})"))).expect_err(from);
+        assert!(mistake.reason.contains("may be those of USD"), "{from}: {mistake:?}");
+        assert!(catalog(&define(from, &format!("sum({column} * minor_unit('USD'))"))).is_ok(), "{from}");
+    }
 }
 
 #[test]

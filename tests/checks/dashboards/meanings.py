@@ -39,7 +39,7 @@ MEASURES = {
     "rated_cents": ("from = 'rated', value = 'sum(raw)', currency = 'USD'", None),
     "rated_here": ("from = 'rated', value = 'sum(fee * rate)', currency = 'USD'", "8"),
     "rated_twice": ("from = 'rated', value = 'sum(fee * rate)'", None),
-    "of_yen": ("from = 'yen', value = 'sum(x)', currency = 'USD'", "100"),
+    "of_yen": ("from = 'yen', value = 'sum(x * minor_unit(currency))', currency = 'USD'", "100"),
     "renamed": ("from = 'named', value = 'sum(fee)'", "300"),
     "shipped": ("from = 'parcels', value = 'sum(cents)', currency = 'JPY'", "700"),
     "two_units": ("from = 'mixed', value = 'sum(x)'", None),
@@ -303,6 +303,8 @@ def check_rows(server: Server) -> None:
     behind = document(server.request("POST", "/api/v1/measures/rows", {"measure": "shipped"}))
     shown = [(row["currency"], float(row["cells"][1])) for row in behind["rows"]]
     expect("rows in their measure's currency", shown, [("JPY", 700)])
+    behind = document(server.request("POST", "/api/v1/measures/rows", {"measure": "whole_first"}))
+    expect("rows that may be in either currency", [it for it in behind["columns"] if it["format"] == "money"], [])
 
 
 def main() -> None:

@@ -1,6 +1,7 @@
 """holdfast as one process, or as three nodes and a bucket."""
 
 import random
+import sys
 import time
 from pathlib import Path
 from urllib.parse import urlencode
@@ -57,5 +58,8 @@ class Cluster(Server):
         return list(document(random.choice(self.nodes).request("GET", self.path(seller, days, **more)))["tiles"])
 
     def visit(self, seller: int, days: int) -> bool:
-        """Is each tile there, and exact?"""
-        return all("problem" not in tile and tile["quality"]["exact"] for tile in self.tiles(seller, days))
+        """Is each tile there, and exact? If not, it prints why."""
+        bad = [tile for tile in self.tiles(seller, days) if "problem" in tile or not tile["quality"]["exact"]]
+        if bad:
+            print(f"seller {seller}, {days} days: {bad[0].get('problem') or bad[0]['quality']}", file=sys.stderr)
+        return not bad

@@ -208,14 +208,14 @@ impl MeasureSource {
                 None => return Err(format!("`time` must be a time of the view '{name}'{}", advice("", names()))),
             },
         };
-        let guessed = guessed_kinds(&plan, catalog);
+        let mut guessed = guessed_kinds(&plan, catalog);
         let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
         let mut source = Self::of_relation(name, schema.clone(), columns, time, view.owner.clone(), catalog);
         source.risks = stacker::grow(PLANNER_STACK_BYTES, || risks_of_view(&plan, catalog));
         // 0.3.0 had no minor units, so no definition needs a guess in their place.
-        let kept =
-            |(guessed, own): (ColumnKind, &ColumnKind)| if *own == ColumnKind::MinorAmount { *own } else { guessed };
-        let guessed: Vec<_> = guessed.into_iter().zip(&source.columns).map(kept).collect();
+        for place in (0..guessed.len()).filter(|place| source.columns[*place] == ColumnKind::MinorAmount) {
+            guessed[place] = ColumnKind::MinorAmount;
+        }
         source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
         if time.is_some_and(|time| origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows())) {
             source.clocks = SourceClocks::Cluster;

@@ -62,6 +62,12 @@ fn i1_a_read_only_replica_without_channels_is_not_taken_for_a_primary() {
 }
 
 #[test]
+fn i1_a_table_that_is_read_again_on_a_replica_misses_no_cascade_that_is_being_committed() {
+    let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=commit_slowly"];
+    passes_on(&[Kind::Mysql8], "sources.servers", &arguments, "1 passed");
+}
+
+#[test]
 fn the_source_and_hot_take_a_new_password_without_a_restart() {
     let arguments = ["--histories=1", "--events=1", "--variables=0", "--first=change_password"];
     passes_on(&[Kind::MariaDb], "sources.servers", &arguments, "1 passed");

@@ -20,7 +20,7 @@ pub async fn find(
     captured: &CapturedTable,
     found: &[FoundTable],
 ) -> Result<KeyActions, WorkError> {
-    let (mut cascade, mut open, mut watched) = (None, Vec::new(), BTreeSet::new());
+    let (mut cascade, mut children) = (None, Vec::new());
     found
         .iter()
         .try_for_each(|table| check_parent_key(captured, (&table.name, &table.created), session.facts.name_case()))?;
@@ -33,10 +33,44 @@ pub async fn find(
             cascade = followed(session, captured, table, key).await?;
             created.foreign_keys.retain(|other| cascade.is_none() || other != key);
         }
-        let columns = table.mapping(captured).iter().flat_map(|it| &it.used).map(|used| used.index).collect();
-        open.push((WatchedTable { name: table.name.clone(), deletes: true, columns }, created));
+        children.push(ReachedTable::captured(captured, table, created));
     }
-    while let Some((child, created)) = open.pop() {
+    Ok(KeyActions { cascade, watched: walk_up(session, captured, children).await? })
+}
+
+/// All tables whose changes can reach the captured values, whether capture follows their keys or watches them.
+pub async fn cascading_tables(
+    session: &mut ServerSession,
+    captured: &CapturedTable,
+    found: &[FoundTable],
+) -> Result<Vec<TableName>, WorkError> {
+    if session.facts.logs_cascades() {
+        return Ok(Vec::new());
+    }
+    let children = found.iter().map(|table| ReachedTable::captured(captured, table, table.created.clone())).collect();
+    Ok(walk_up(session, captured, children).await?.into_iter().map(|it| it.name).collect())
+}
+
+/// A table on the way up, with the foreign keys that are still to be walked.
+struct ReachedTable {
+    changes: WatchedTable,
+    created: CreatedTable,
+}
+
+impl ReachedTable {
+    fn captured(captured: &CapturedTable, table: &FoundTable, created: CreatedTable) -> Self {
+        let columns = table.mapping(captured).iter().flat_map(|it| &it.used).map(|used| used.index).collect();
+        Self { changes: WatchedTable { name: table.name.clone(), deletes: true, columns }, created }
+    }
+}
+
+async fn walk_up(
+    session: &mut ServerSession,
+    captured: &CapturedTable,
+    mut open: Vec<ReachedTable>,
+) -> Result<Vec<WatchedTable>, WorkError> {
+    let mut watched = BTreeSet::new();
+    while let Some(ReachedTable { changes: child, created }) = open.pop() {
         for key in &created.foreign_keys {
             let ((deletes, updates), name) = (child.causes(&created.definition, key), key.parent_of(&child.name));
             if !deletes && !updates {
@@ -48,11 +82,11 @@ pub async fn find(
             let columns = keys.chain(parent.definition.row_end.filter(|_| deletes).map(usize::from)).collect();
             let next = WatchedTable { name, deletes, columns };
             if watched.insert(next.clone()) {
-                open.push((next, parent));
+                open.push(ReachedTable { changes: next, created: parent });
             }
         }
     }
-    Ok(KeyActions { cascade, watched: watched.into_iter().collect() })
+    Ok(watched.into_iter().collect())
 }
 
 async fn followed(

@@ -101,6 +101,15 @@ impl Facts {
         self.replication.is_configured() || !self.get("gtid_slave_pos").is_empty() && !self.is_on("wsrep_on")
     }
 
+    fn may_be_replica(&self) -> bool {
+        !self.get("gtid_slave_pos").is_empty() || self.is_on("read_only") || self.replication.is_configured()
+    }
+
+    /// May a foreign key change the rows of a locked table? From 8.0 on MySQL's clients wait, but not its replication threads.
+    pub fn cascades_pass_locks(&self) -> bool {
+        self.flavour() == Flavour::MySql && (self.version() < (8, 0) || self.may_be_replica())
+    }
+
     /// The query for the servers that it replicates.
     pub fn replica_query(&self) -> &'static str {
         match self.flavour() {
@@ -172,9 +181,7 @@ pub fn check(facts: &Facts, server_id: u32, log_kept: Millis) -> Result<(), Bloc
         wrong.push(format!("set binlog_expire_logs_seconds={seconds} or more: the log is kept for {kept} s only"));
     }
     // A replica logs the changes that it replicates only if told to.
-    let is_replica =
-        !facts.get("gtid_slave_pos").is_empty() || facts.is_on("read_only") || facts.replication.is_configured();
-    if is_replica && !facts.logs_replicated() {
+    if facts.may_be_replica() && !facts.logs_replicated() {
         wrong.push("set log_slave_updates='ON': without it, a replica's log lacks the replicated changes".to_owned());
     }
     check_tables(facts, &mut wrong);

@@ -60,11 +60,8 @@ impl MysqlSnapshot {
         let (mut tables, mut locked) = (Vec::new(), BTreeSet::new());
         for captured in captured {
             let found = session.tables_of(&captured, false).await?;
-            // Before 8.0, a lock does not hold up what cascades to its table.
-            if session.facts.version() < (8, 0) {
-                locked.extend(
-                    key_actions::find(&mut session, &captured, &found).await?.watched.into_iter().map(|it| it.name),
-                );
+            if session.facts.cascades_pass_locks() {
+                locked.extend(key_actions::cascading_tables(&mut session, &captured, &found).await?);
             }
             tables.push((captured, found));
         }

@@ -292,6 +292,17 @@ class MysqlHistory(History[Database]):
         self.load(1.5)
         self.replicate_from(self.primary.port)
 
+    def commit_slowly(self) -> None:
+        """MySQL's replica logs the second delete well before it commits it, while the first has a table read again."""
+        self.settle()
+        self.replica.sql("set global binlog_group_commit_sync_delay = 700000")
+        for (order,) in self.primary.sql("select distinct order_id from shop.items where order_id > 0 limit 2"):
+            if self.primary.accepts(f"delete from shop.orders where id = {order}"):
+                self.shop.note_state(self.primary)
+        self.catch_up()
+        self.replica.sql("set global binlog_group_commit_sync_delay = 0")
+        self.settle()
+
     def stop_replica(self) -> None:
         self.replica.replication(f"stop slave {self.dice.choice(['', 'sql_thread', 'io_thread'])}")
         self.load(1.5)

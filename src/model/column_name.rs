@@ -74,6 +74,22 @@ pub fn assign_names<S: AsRef<str>>(columns: &[Column], names: &[S]) -> Result<Ve
     Ok(found.into_iter().map(|found| found.map(|(_, index)| index)).collect())
 }
 
+/// The words of a name in lower case, those of `camelCase` apart.
+pub fn words(name: &str) -> Vec<String> {
+    let (mut words, mut was_lower) = (vec![String::new()], false);
+    for c in name.chars() {
+        if !c.is_alphanumeric() || c.is_uppercase() && was_lower {
+            words.push(String::new());
+        }
+        if c.is_alphanumeric() {
+            words.last_mut().expect("there is always one").extend(c.to_lowercase());
+        }
+        was_lower = c.is_lowercase();
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -295,6 +295,7 @@ pub fn needs_version_6(text: &str) -> bool {
     let has_time = |name: &str| !set.tables.iter().any(|it| it.time.is_none() && it.name.eq_ignore_ascii_case(name));
     let is_new = |measure: &MeasureConfig| measure.needs_version_6() || !measure.from.as_deref().is_none_or(has_time);
     !set.money.minor_units.is_empty()
+        || !set.money.factors.is_empty()
         || set.measures.values().any(is_new)
         || set.dashboards.iter().flat_map(|it| &it.tiles).any(|tile| tile.needs_version_6(has_time))
 }

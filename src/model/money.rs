@@ -5,6 +5,7 @@
 use arrow::datatypes::{DataType, Schema};
 use serde::{Deserialize, Serialize};
 
+use super::column_name::words;
 use super::schema::Table;
 
 const USUAL_COLUMNS: [&str; 2] = ["currency", "currency_code"];
@@ -19,6 +20,13 @@ const UNUSUAL_DIGITS: [(u8, &[&str]); 3] = [
     ),
     (3, &["BHD", "IQD", "JOD", "KWD", "LYD", "OMR", "TND"]),
     (4, &["CLF", "UYW"]),
+];
+
+/// Codes of ISO 4217 that are no words, nor usual abbreviations of anything else.
+const UNMISTAKABLE_CODES: [&str; 48] = [
+    "AED", "ARS", "AUD", "BDT", "BGN", "BHD", "BRL", "CAD", "CHF", "CLP", "CNY", "CZK", "DKK", "EGP", "EUR", "GBP",
+    "HKD", "HUF", "IDR", "ILS", "INR", "ISK", "JOD", "JPY", "KES", "KRW", "KWD", "KZT", "LKR", "MXN", "MYR", "NGN",
+    "NOK", "NZD", "OMR", "PHP", "PKR", "PLN", "QAR", "SAR", "SEK", "SGD", "THB", "TWD", "UAH", "USD", "VND", "ZAR",
 ];
 
 /// After the point, by ISO 4217. Any other text has two.
@@ -36,6 +44,9 @@ pub struct Money {
     /// Columns of money that count a currency's smallest unit, such as cents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub minor_units: Vec<String>,
+    /// Columns with fractions that multiply amounts, and are no exchange rates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub factors: Vec<String>,
     /// The column with a row's currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub column: Option<String>,
@@ -68,11 +79,27 @@ impl Money {
         self.minor_units.iter().any(|column| column.eq_ignore_ascii_case(name))
     }
 
+    pub fn is_factor(&self, name: &str) -> bool {
+        self.factors.iter().any(|column| column.eq_ignore_ascii_case(name))
+    }
+
+    /// Does `amounts` or `minor_units` have it?
+    pub fn lists_as_amount(&self, name: &str) -> bool {
+        self.amounts.iter().flatten().chain(&self.minor_units).any(|column| column.eq_ignore_ascii_case(name))
+    }
+
+    /// As `usd_total` and `totalUsd` do. Such a column is seldom in its row's currency.
+    pub fn names_a_currency(&self, column: &str) -> bool {
+        let is_code = |word: &str| {
+            UNMISTAKABLE_CODES.into_iter().chain(self.currency.as_deref()).any(|it| it.eq_ignore_ascii_case(word))
+        };
+        words(column).iter().any(|word| is_code(word))
+    }
+
     pub fn is_amount(&self, name: &str, data_type: &DataType) -> bool {
         match &self.amounts {
-            _ if self.is_in_minor_units(name) => true,
-            Some(amounts) => amounts.iter().any(|amount| amount.eq_ignore_ascii_case(name)),
-            None => matches!(data_type, DataType::Decimal128(..)),
+            None if matches!(data_type, DataType::Decimal128(..)) => !self.is_factor(name),
+            _ => self.lists_as_amount(name),
         }
     }
 }

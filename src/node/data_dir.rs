@@ -90,8 +90,8 @@ pub enum DataDirError {
     )]
     WithoutRows { folder: PathBuf, what: String, before: String },
     #[error(
-        "{}: `minor_units`, `metric.NAME` and `table.NAME` need cluster version 6, which this node has not seen yet. Start without \
-         them, and add them once `holdfast status` shows that version",
+        "{}: `minor_units`, `factors`, `metric.NAME` and `table.NAME` need cluster version 6, which this node has not seen yet. \
+         Start without them, and add them once `holdfast status` shows that version",
         folder.display()
     )]
     NeedsVersion { folder: PathBuf },

@@ -48,9 +48,13 @@ pub fn all_columns(source: &MeasureSource, has_one_key: bool) -> Vec<String> {
 impl RowList<'_> {
     fn kind_of(&self, name: &str) -> ColumnKind {
         let source = self.source;
-        let kind = place_of(name, &source.schema).map_or(ColumnKind::Plain, |place| source.columns[place]);
-        let may_be_converted = self.currency.is_some() || kind == ColumnKind::UnclearAmount;
-        if may_be_converted && source.currency != SourceCurrency::None { ColumnKind::Plain } else { kind }
+        let Some(place) = place_of(name, &source.schema) else { return ColumnKind::Plain };
+        let may_be_converted = self.currency.is_some() || source.may_be_converted(place);
+        if may_be_converted && source.currency != SourceCurrency::None {
+            ColumnKind::Plain
+        } else {
+            source.columns[place]
+        }
     }
 
     fn selected(&self) -> Vec<SqlExpr> {

@@ -3,10 +3,10 @@
 //! Invariant: a row whose status is null or unknown counts. So do refunded orders: many shops book a refund as a negative row, which would
 //! then be subtracted twice.
 
+use holdfast_model::column_name::words;
 use holdfast_model::schema::ColumnType;
 
 use super::meaning::{self, nouns, part, place, squashed};
-use super::names::words;
 use super::survey::{SurveyedColumn, TableSurvey};
 use crate::ingest_file::listed;
 

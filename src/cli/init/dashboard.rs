@@ -4,11 +4,12 @@
 //! dimension is a TOML table of its own, so that more can be appended in any style.
 
 use arrow::datatypes::{Field, Schema};
+use holdfast_model::column_name::words;
 use holdfast_model::money::Money;
 use holdfast_model::schema::ColumnType;
 
 use super::meaning;
-use super::names::{sql_name, words};
+use super::names::sql_name;
 use super::proposal::{ProposedColumn, TableProposal};
 use super::text::{comment, list, setting, string};
 
@@ -85,16 +86,29 @@ fn aggregate(table: &TableProposal, place: usize) -> Option<(&str, &str)> {
     Some((call.split_once('(')?.1.strip_suffix(')')?, name))
 }
 
+/// The numbers that the metric's sum is computed from.
+fn summed_numbers(table: &TableProposal) -> Vec<&ProposedColumn> {
+    let (argument, _) = aggregate(table, 1).unwrap_or_default();
+    let named: Vec<&str> = argument.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let is_summed = |column: &&ProposedColumn| {
+        (is_decimal(column) || matches!(column.kind, ColumnType::Int | ColumnType::Double))
+            && named.iter().any(|name| name.eq_ignore_ascii_case(&column.name))
+    };
+    table.columns.iter().filter(is_summed).collect()
+}
+
+/// Beside a currency, they could be taken for exchange rates.
+fn fractional_quantities(sales: &TableProposal) -> Vec<&str> {
+    let has_currency = currency(sales).or(found_currency(sales, &Money::default())).is_some();
+    let is_meant = |it: &&ProposedColumn| it.kind != ColumnType::Int && meaning::quantity(&it.name).is_some();
+    summed_numbers(sales).into_iter().filter(|it| has_currency && is_meant(it)).map(|it| it.name.as_str()).collect()
+}
+
 /// The columns of the metric's sum that are money: all numbers but a quantity.
 fn summed_amounts(table: &TableProposal) -> Vec<&ProposedColumn> {
     let (argument, _) = aggregate(table, 1).unwrap_or_default();
-    let named: Vec<&str> = argument.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-    let is_amount = |column: &&ProposedColumn| {
-        (is_decimal(column) || matches!(column.kind, ColumnType::Int | ColumnType::Double))
-            && named.iter().any(|name| name.eq_ignore_ascii_case(&column.name))
-            && meaning::quantity(&column.name).is_none()
-    };
-    let numbers: Vec<_> = table.columns.iter().filter(is_amount).collect();
+    let numbers: Vec<_> =
+        summed_numbers(table).into_iter().filter(|it| meaning::quantity(&it.name).is_none()).collect();
     // Of a product only one factor is money. The others count something, such as nights.
     let is_named_as_money = |it: &&ProposedColumn| is_cents(it) || meaning::price(&it.name).is_some();
     let is_product = argument.contains('*') && !argument.contains(['+', '-']) && numbers.iter().any(is_named_as_money);
@@ -153,6 +167,10 @@ fn money(sales: &TableProposal, tables: &[TableProposal]) -> String {
     let cents = minor_units(sales);
     let why = "By their names. 5000 is 50 EUR, or 5000 JPY.";
     text.extend((!cents.is_empty()).then(|| setting("minor_units", list(&cents), why)));
+    let factors = fractional_quantities(sales);
+    text.extend(
+        (!factors.is_empty()).then(|| setting("factors", list(&factors), "Quantities, and no exchange rates.")),
+    );
     text.push_str(&comment(match money.column {
         Some(_) => "To convert them by a table of (currency, rate, day): currency = \"EUR\" and rates = \"rates\"",
         None => "To name the currency of amounts: currency = \"EUR\"",

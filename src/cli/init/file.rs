@@ -3,6 +3,7 @@
 //! Invariant: no more than the first rows are read; if there are more, that is told. The flags that a load needs to read the file in the
 //! same way are returned with the survey.
 
+use holdfast_model::column_name::words;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -16,7 +17,7 @@ use holdfast_gate::parse::number_form::{NumberForm, plain_number};
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::names::{plain_name, words};
+use super::names::plain_name;
 use super::profile::{ColumnProfile, ColumnRole, date_order, number_form};
 use super::proposal::{ColumnChoices, means};
 use super::survey::TableSurvey;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a rank is only a guess; the lower one is the likelier. Case, spaces and underscores do not matter.
 
-use super::names::words;
+use holdfast_model::column_name::words;
 
 /// What follows a word in the name of a column that identifies it. An id lasts longer than a name.
 const IDS: &str = "id uuid no nr num number nummer code key ref 号 编号";

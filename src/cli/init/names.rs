@@ -2,6 +2,7 @@
 //!
 //! Invariant: a name that is plain already stays, and no two are the same.
 
+use holdfast_model::column_name::words;
 use holdfast_model::expr::parse_whole;
 use holdfast_model::metric::WINDOW_START;
 use sqlparser::ast;
@@ -9,22 +10,6 @@ use sqlparser::keywords::{RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
 
 /// Leaves room for a number, and for `_hour`.
 const LONGEST: usize = 56;
-
-/// The words of a name in lower case, those of `camelCase` apart.
-pub fn words(name: &str) -> Vec<String> {
-    let (mut words, mut was_lower) = (vec![String::new()], false);
-    for c in name.chars() {
-        if !c.is_alphanumeric() || c.is_uppercase() && was_lower {
-            words.push(String::new());
-        }
-        if c.is_alphanumeric() {
-            words.last_mut().expect("there is always one").extend(c.to_lowercase());
-        }
-        was_lower = c.is_lowercase();
-    }
-    words.retain(|word| !word.is_empty());
-    words
-}
 
 /// `Paid at` becomes `paid_at`. A name without Latin letters becomes `fallback`.
 pub fn plain_name(name: &str, fallback: &str) -> String {

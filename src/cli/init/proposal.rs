@@ -4,12 +4,13 @@
 //! wrong key would let rows replace each other. The metric keeps currencies apart.
 
 use clap::Args;
+use holdfast_model::column_name::words;
 use holdfast_model::schema::ColumnType;
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::meaning;
-use super::names::{plain_name, sql_name, unique, words};
+use super::names::{plain_name, sql_name, unique};
 use super::spare::SpareReason;
 use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
 use crate::ingest_file::listed;

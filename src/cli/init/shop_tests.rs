@@ -431,6 +431,7 @@ fn the_dashboard_says_what_it_does_not_know_of_amounts() {
     check(&orders("total_cents"), &[], &["minor_units = [\"total_cents\"]", "value = \"orders.total_cents\""]);
     check(&orders("total_cents"), &["--currency=", "--keep=currency"], &["value = \"orders.total_cents / 100\""]);
     check(&orders("price_cents nights"), &["--amount=price_cents * nights"], &["amounts = [\"price_cents\"]"]);
+    check(&orders("price:m quantity:m"), &["--amount=price * quantity"], &["factors = [\"quantity\"]"]);
     check(&orders("total:m"), &["--currency=", "--keep=currency"], &["amounts = []", "[measure.revenue]"]);
     let uncounted = ["No revenue is shown: no sum, which might mix", "{ series = \"items\" }", "![measure.revenue]"];
     check(MARKETPLACE, &["--merchant=sellers.city"], &uncounted);

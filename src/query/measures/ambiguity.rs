@@ -16,6 +16,8 @@ pub enum Ambiguity {
     Units(String),
     /// This value is taken to be in its row's currency, and a factor in it may be an exchange rate.
     Converted(String),
+    /// This value is in its row's currency by `[money]`, and in one currency by its measure.
+    Relabelled(String),
     /// This value is summed or averaged, and several rows may have the same one.
     Repeated(String),
     /// It adds a number to money, and is asked for in another currency.
@@ -33,8 +35,9 @@ impl fmt::Display for Ambiguity {
             ),
             Self::Money(column) => write!(
                 out,
-                "the view's '{column}' may be no money, or converted already. If it is in its row's currency, add it to \
-                 [money] amounts; if in one currency, set `currency`; if it is no money, set format = \"number\""
+                "the view's '{column}' may be no money, or converted already. If it is in one currency, set `currency`; \
+                 if it is no money, set format = \"number\". If it is in its row's currency, add it to [money] amounts, \
+                 or what it is multiplied by to [money] factors"
             ),
             Self::Currency(column) => write!(
                 out,
@@ -49,8 +52,13 @@ impl fmt::Display for Ambiguity {
             Self::Converted(value) => write!(
                 out,
                 "'{value}' may be converted already. If so, set `currency`, and multiply minor units by \
-                 minor_unit(currency) first. If not, choose currencies by `filter`, or compute it in a view, and add \
-                 that column to [money] amounts"
+                 minor_unit(currency) first. If its factors are no exchange rates, add them to [money] factors. To \
+                 choose currencies, use `filter`. Or let a view compute it under a new name, and add that to [money] amounts"
+            ),
+            Self::Relabelled(value) => write!(
+                out,
+                "'{value}' is in its row's currency, and `currency` does not convert it. Leave `currency` out; [money] \
+                 rates convert. If it is in that currency in every row, take it out of [money] amounts"
             ),
             Self::Repeated(value) => write!(
                 out,

@@ -32,11 +32,11 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
         ast::Expr::Identifier(name) => Some(kind_of(&name.value)),
         ast::Expr::BinaryOp { left, op: op @ (Multiply | Divide), right } => {
             match (kind(left, kind_of)?, op, kind(right, kind_of)?) {
-                (MinorAmount, Multiply, Plain) if is_minor_unit(right) => Some(Amount),
-                (Plain, Multiply, MinorAmount) if is_minor_unit(left) => Some(Amount),
-                (Amount | LikelyAmount, Divide, Plain) if is_minor_unit(right) => Some(MinorAmount),
-                // It is in whole units already.
-                (Amount, Multiply, Plain) if is_minor_unit(right) => None,
+                (MinorAmount | Plain, Multiply, _) if is_minor_unit(right) => Some(Amount),
+                (_, Multiply, MinorAmount | Plain) if is_minor_unit(left) => Some(Amount),
+                (Amount | LikelyAmount, Divide, _) if is_minor_unit(right) => Some(MinorAmount),
+                // It is in that unit already.
+                (one, _, other) if (one.is_money() || other.is_money()) && has_minor_unit_as_factor(expr) => None,
                 // It may be a share of the cents, or meant to be in whole units.
                 (MinorAmount, _, Plain) | (Plain, Multiply, MinorAmount) if may_make_whole_units(expr) => None,
                 (left, _, Plain) => Some(left),
@@ -47,18 +47,21 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
                 (left, _, right) => common([left, right].into_iter()),
             }
         }
-        ast::Expr::BinaryOp { op, .. }
-            if !matches!(op, BinaryOperator::Plus | BinaryOperator::Minus | BinaryOperator::Modulo) =>
-        {
-            Some(Plain)
-        }
-        ast::Expr::Between { .. } | ast::Expr::InList { .. } | ast::Expr::IsNull(_) | ast::Expr::IsNotNull(_) => {
-            Some(Plain)
-        }
+        _ if is_condition(expr) => Some(Plain),
         ast::Expr::Case { conditions, else_result, .. } => {
             among(conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect())
         }
         other => among(children(&mut other.clone()).into_iter().map(|part| &*part).collect()),
+    }
+}
+
+/// Or anything else that keeps no unit of its operands.
+fn is_condition(expr: &ast::Expr) -> bool {
+    use BinaryOperator::{Divide, Minus, Modulo, Multiply, Plus};
+    use ast::Expr::{Between, BinaryOp, InList, IsNotNull, IsNull};
+    match expr {
+        BinaryOp { op, .. } => !matches!(op, Plus | Minus | Multiply | Divide | Modulo),
+        _ => matches!(expr, Between { .. } | InList { .. } | IsNull(_) | IsNotNull(_)),
     }
 }
 
@@ -67,40 +70,71 @@ fn is_minor_unit(expr: &ast::Expr) -> bool {
     matches!(without_parentheses(expr), ast::Expr::Function(call) if function_name(call).is_some_and(|it| it == MINOR_UNIT))
 }
 
+/// Also within a product or a choice, where it has not met its amount yet.
+fn has_minor_unit_as_factor(product: &ast::Expr) -> bool {
+    let is_open = |side: &ast::Expr| calls_minor_unit(side) && !has_names_beside_minor_unit(side);
+    matches!(product, ast::Expr::BinaryOp { left, right, .. } if is_open(left) || is_open(right))
+}
+
+fn has_names_beside_minor_unit(expr: &ast::Expr) -> bool {
+    !identifiers(expr, is_minor_unit).is_empty()
+}
+
+pub fn calls_minor_unit(expr: &ast::Expr) -> bool {
+    has_part(&mut expr.clone(), &mut |part| is_minor_unit(part))
+}
+
 /// What an expression's columns may do to an amount. `C` names a column.
 pub trait Factors<C: Copy> {
     /// The column that an identifier names.
     fn column(&self, identifier: &ast::Expr) -> Option<C>;
+
+    /// Do rows have a currency of their own?
+    fn has_currencies(&self) -> bool;
 
     fn is_currency(&self, column: C) -> bool;
 
     fn is_rate_for(&self, amount: C, factor: C, is_divisor: bool) -> bool;
 }
 
-/// Does it multiply or divide by what may be an exchange rate, or by what it chooses by the currency?
+/// Does it multiply or divide by what may be an exchange rate, by what it chooses by the currency, or by the minor unit of
+/// another currency than the row's?
 pub fn may_convert<C: Copy>(expr: &ast::Expr, factors: &impl Factors<C>) -> bool {
-    let reads_currency = columns_in(expr, factors).into_iter().any(|column| factors.is_currency(column));
+    let has_currency = |names: Vec<ast::Expr>| {
+        names.iter().filter_map(|name| factors.column(name)).any(|column| factors.is_currency(column))
+    };
+    let reads_currency = has_currency(identifiers(expr, is_minor_unit));
     has_part(&mut expr.clone(), &mut |part| {
+        if is_minor_unit(part) {
+            return factors.has_currencies() && !has_currency(identifiers(part, |_| false));
+        }
         let ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } = part
         else {
             return false;
         };
-        let others = columns_in(right, factors);
+        let others = operands(right, factors);
         let is_quotient = *op == BinaryOperator::Divide;
         let is_pair =
             |one, other| factors.is_rate_for(one, other, is_quotient) || factors.is_rate_for(other, one, false);
-        reads_currency || columns_in(left, factors).into_iter().any(|one| others.iter().any(|it| is_pair(one, *it)))
+        reads_currency || operands(left, factors).into_iter().any(|one| others.iter().any(|it| is_pair(one, *it)))
     })
 }
 
-fn columns_in<C: Copy>(expr: &ast::Expr, factors: &impl Factors<C>) -> Vec<C> {
+/// The columns whose values it computes with.
+pub fn operands<C: Copy>(expr: &ast::Expr, factors: &impl Factors<C>) -> Vec<C> {
+    let names = identifiers(expr, |part| is_minor_unit(part) || is_condition(part));
+    names.iter().filter_map(|name| factors.column(name)).collect()
+}
+
+/// Outside of the parts that it `skips`.
+fn identifiers(expr: &ast::Expr, skips: fn(&ast::Expr) -> bool) -> Vec<ast::Expr> {
     let mut expr = expr.clone();
     let mut rest = vec![&mut expr];
     let mut found = Vec::new();
     while let Some(part) = rest.pop() {
         match part {
-            ast::Expr::Identifier(_) => found.extend(factors.column(part)),
-            _ if is_minor_unit(part) => {}
+            ast::Expr::Identifier(_) => found.push(part.clone()),
+            _ if skips(part) => {}
             _ => rest.extend(children(part)),
         }
     }
@@ -136,6 +170,11 @@ mod tests {
             ("cents * minor_unit(currency) + fee", Some(Amount)),
             ("minor_unit(currency) * cents", Some(Amount)),
             ("fee * minor_unit(currency)", None),
+            ("minor_unit(currency) * maybe", None),
+            ("cents / minor_unit(currency)", None),
+            ("fee * coalesce(minor_unit(currency), 1)", None),
+            ("cents * minor_unit(currency) * minor_unit(currency)", None),
+            ("unlisted * minor_unit(currency)", Some(Amount)),
             ("cents + fee / minor_unit(currency)", Some(MinorAmount)),
             ("price * fee", None),
             ("price / maybe", None),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, Schema};
 use holdfast_model::aggregate_call::AggregateCall;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::expr::parse_whole;
+use holdfast_model::expr::{Expr, parse_whole};
 use holdfast_model::metric::{Aggregate, Function, MetricTable};
 use holdfast_model::schema::Table;
 use sqlparser::ast;
@@ -19,7 +19,6 @@ use super::view_columns::Meanings;
 use super::view_currencies::ViewCurrencies;
 use super::view_rows::ViewRows;
 use crate::relational::RelationalPlan;
-use crate::relational::columns::ColumnNumber;
 
 /// What a source's column may do to a measure over it.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +30,7 @@ pub struct ColumnRisks {
     pub unit: ColumnKind,
     /// The source's columns that may be its exchange rate.
     pub rates: Vec<usize>,
-    /// A metric has computed it by the currency.
+    /// Its name has a currency, or a metric has computed it by what may be a rate.
     pub may_be_converted: bool,
 }
 
@@ -39,7 +38,6 @@ pub struct ColumnRisks {
 pub struct SourceFactors<'a> {
     pub schema: &'a Schema,
     pub currency: Option<usize>,
-    /// Empty if no column is a rate.
     pub risks: &'a [ColumnRisks],
 }
 
@@ -47,6 +45,10 @@ impl Factors<usize> for SourceFactors<'_> {
     fn column(&self, identifier: &ast::Expr) -> Option<usize> {
         let ast::Expr::Identifier(name) = identifier else { return None };
         place_of(&name.value, self.schema)
+    }
+
+    fn has_currencies(&self) -> bool {
+        self.currency.is_some()
     }
 
     fn is_currency(&self, column: usize) -> bool {
@@ -60,13 +62,54 @@ impl Factors<usize> for SourceFactors<'_> {
 
 pub fn risks_in(table: &MetricTable, catalog: &Catalog) -> Vec<ColumnRisks> {
     let rows = &table.metric.table;
-    let factors = SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &[] };
-    let risks = |place| ColumnRisks {
-        rows: ValueRows::in_source(repeats_in(table, place)),
-        may_be_converted: aggregate_at(table, place).and_then(argument_of).is_some_and(|it| may_convert(&it, &factors)),
-        ..ColumnRisks::default()
+    let of_rows = conversion_risks(&rows.schema, catalog);
+    let factors =
+        SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &of_rows };
+    let may_be_converted = |aggregate: &Aggregate| {
+        let inputs = aggregate.argument.iter().flat_map(Expr::columns);
+        inputs.into_iter().any(|column| of_rows[column].may_be_converted)
+            || argument_of(aggregate).is_some_and(|argument| may_convert(&argument, &factors))
     };
-    (0..table.schema.fields().len()).map(risks).collect()
+    let mut all = conversion_risks(&table.schema, catalog);
+    for (place, risks) in all.iter_mut().enumerate() {
+        risks.rows = ValueRows::in_source(repeats_in(table, place));
+        risks.may_be_converted = aggregate_at(table, place).map_or(risks.may_be_converted, may_be_converted);
+    }
+    all
+}
+
+/// By the names and types of a table's columns.
+fn conversion_risks(schema: &Schema, catalog: &Catalog) -> Vec<ColumnRisks> {
+    let has_currency = catalog.money().currency_field(schema).is_some();
+    let risks = |own: usize| {
+        if !has_currency || !kind_of(schema.field(own), catalog).is_money() {
+            return ColumnRisks::default();
+        }
+        let is_rate = |place: &usize| *place != own && may_be_rate(schema.field(*place), catalog);
+        ColumnRisks {
+            rates: (0..schema.fields().len()).filter(is_rate).collect(),
+            may_be_converted: catalog.money().names_a_currency(schema.field(own).name()),
+            ..ColumnRisks::default()
+        }
+    };
+    (0..schema.fields().len()).map(risks).collect()
+}
+
+pub fn has_fractions(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Decimal128(_, 1..) | DataType::Float64)
+}
+
+/// It has fractions, and `[money]` does not say what it is.
+pub fn may_be_rate(field: &Field, catalog: &Catalog) -> bool {
+    let money = catalog.money();
+    has_fractions(field.data_type()) && !money.is_factor(field.name()) && !money.lists_as_amount(field.name())
+}
+
+/// Does `[money]` list a view's column? A name that one of its tables has, too, may be listed for that one alone.
+fn is_listed_for_view(plan: &RelationalPlan, place: usize, catalog: &Catalog) -> bool {
+    let schema = plan.schema();
+    let name = schema.field(place).name();
+    catalog.money().lists_as_amount(name) && plan.scans().all(|scan| place_of(name, &scan.table.schema).is_none())
 }
 
 /// It needs a stack of `PLANNER_STACK_BYTES`.
@@ -76,14 +119,14 @@ pub fn risks_of_view(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnRisk
     let currency = catalog.money().currency_field(&plan.schema()).map(|place| plan.result.columns[place]);
     let meanings = Meanings::new(plan, catalog);
     let all = &plan.result.columns;
-    let risks = |column: &ColumnNumber| ColumnRisks {
-        rows: rows.in_source(*column),
-        has_foreign_currency: currency.is_some_and(|currency| currencies.of(*column, &[currency]).is_empty()),
-        unit: meanings.of(*column).unit,
-        rates: (0..all.len()).filter(|place| meanings.is_rate_for(*column, all[*place], false)).collect(),
-        may_be_converted: false,
+    let risks = |own: usize| ColumnRisks {
+        rows: rows.in_source(all[own]),
+        has_foreign_currency: currency.is_some_and(|currency| currencies.of(all[own], &[currency]).is_empty()),
+        unit: meanings.of(all[own]).unit,
+        rates: (0..all.len()).filter(|place| meanings.is_rate_for(all[own], all[*place], false)).collect(),
+        may_be_converted: meanings.of(all[own]).may_be_converted && !is_listed_for_view(plan, own, catalog),
     };
-    all.iter().map(risks).collect()
+    (0..all.len()).map(risks).collect()
 }
 
 fn aggregate_at(table: &MetricTable, place: usize) -> Option<&Aggregate> {
@@ -124,7 +167,9 @@ pub fn guessed_kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind
                 ColumnKind::Plain => own,
                 traced => traced,
             },
-            (None, ColumnKind::Plain) if is_decimal(field) => ColumnKind::LikelyAmount,
+            (None, ColumnKind::Plain) if is_decimal(field) && !catalog.money().is_factor(field.name()) => {
+                ColumnKind::LikelyAmount
+            }
             (None, own) => own,
         };
     schema.fields().iter().zip(origins).map(kind).collect()
@@ -153,6 +198,7 @@ pub fn derived_kinds(plan: &RelationalPlan, guessed: &[ColumnKind], catalog: &Ca
 pub fn kind_of(field: &Field, catalog: &Catalog) -> ColumnKind {
     match catalog.money() {
         money if money.is_in_minor_units(field.name()) => ColumnKind::MinorAmount,
+        money if money.is_factor(field.name()) => ColumnKind::Plain,
         money if money.amounts.is_none() && is_decimal(field) => ColumnKind::LikelyAmount,
         money if money.amounts.is_some() && money.is_amount(field.name(), field.data_type()) => ColumnKind::Amount,
         _ => ColumnKind::Plain,

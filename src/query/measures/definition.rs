@@ -28,7 +28,9 @@ use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use super::timings::{self, Timing};
 use super::unit_scales::may_make_whole_units;
 use super::{DefinitionMistake, Measure, MeasureCurrency, Measures, amounts};
-use crate::sql::builder::{SqlCast, SqlExpr, call, column, number};
+use crate::sql::amounts::converted;
+use crate::sql::builder::{SqlCast, SqlExpr, call, column, number, text};
+use crate::sql::pruning::conjuncts;
 
 /// Each is planned whenever definitions change.
 const MOST_MEASURES: usize = 1_000;
@@ -53,6 +55,10 @@ enum ViewMoney {
 
 fn all_measures(catalog: &Catalog, view_money: ViewMoney) -> Result<Measures, DefinitionMistake> {
     let rates = ExchangeRates::new(catalog).map_err(|reason| DefinitionMistake::at(&["money", "rates"], reason))?;
+    if let Some(name) = catalog.money().factors.iter().find(|name| catalog.money().lists_as_amount(name)) {
+        let reason = format!("'{name}' is listed as money, too; take it out of one of the lists");
+        return Err(DefinitionMistake::at(&["money", "factors"], reason));
+    }
     let mut definer = Definer {
         catalog,
         view_money,
@@ -350,7 +356,12 @@ impl<'a> Definer<'a> {
             value = value.only_if(filter.clone().into());
         }
         let money = money.map(|it| it.money);
-        let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope.config);
+        let converts_itself =
+            scope.config.currency.is_some() && amount.is_some_and(|it| source.may_convert(it, &inputs));
+        if let Some(currency) = source.currency_column().filter(|_| converts_itself) {
+            value = converted(value, column(currency));
+        }
+        let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
             Formula::Part(Arc::new(Part {
@@ -377,8 +388,9 @@ impl<'a> Definer<'a> {
         inputs: &[usize],
         money: Option<&PartMoney>,
         source: &MeasureSource,
-        config: &MeasureConfig,
+        scope: Scope<'_>,
     ) -> Option<Ambiguity> {
+        let config = scope.config;
         let is_count = matches!(call.like(), Function::Count | Function::CountDistinct);
         let argument = call.argument.as_ref().filter(|_| !is_count)?;
         let is_by_row = money.is_some_and(|money| !matches!(money, PartMoney::In(_)));
@@ -390,8 +402,15 @@ impl<'a> Definer<'a> {
             matches!(call.like(), Function::Sum | Function::Avg) && source.repeats(argument, call.filter.as_ref());
         let misread = source.misread_amounts(inputs, is_by_row);
         let unclear = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
-        let converted = is_by_row && source.may_convert(argument, inputs);
-        let converted = converted.then(|| Ambiguity::Converted(argument.to_string()));
+        // A metric without the currency has no other way to say it, also where its rows are read.
+        let shows_currency = scope.source.is_some_and(|it| it.currency_column().is_some());
+        let names_other = config.currency.as_ref().is_some_and(|code| !chooses(call.filter.as_ref(), code, source));
+        let converted = if is_by_row {
+            source.may_convert(argument, inputs).then(|| Ambiguity::Converted(argument.to_string()))
+        } else {
+            (money.is_some() && names_other && shows_currency && source.is_in_rows_currency(argument, inputs))
+                .then(|| Ambiguity::Relabelled(argument.to_string()))
+        };
         misread.or(unclear).or(converted).or_else(|| repeats.then(|| Ambiguity::Repeated(argument.to_string())))
     }
 
@@ -413,6 +432,12 @@ impl<'a> Definer<'a> {
         };
         let kind = amounts::kind(argument, &kind_of);
         match kind {
+            None if amounts::calls_minor_unit(argument) => {
+                return Err(format!(
+                    "'{argument}' may change its unit twice. Write `cents * minor_unit(currency)` for a column of \
+                     [money] minor_units, or `fee / minor_unit(currency)` for one of whole units"
+                ));
+            }
             None if source.columns.contains(&ColumnKind::MinorAmount) => {
                 return Err(format!(
                     "it is unclear whether '{argument}' is in minor units. Leave out what divides by a power of ten, put a \
@@ -506,6 +531,18 @@ impl<'a> Definer<'a> {
             _ => Ok(measure),
         }
     }
+}
+
+/// Does an aggregate's filter let only rows of this currency pass?
+fn chooses(filter: Option<&ast::Expr>, code: &str, source: &MeasureSource) -> bool {
+    let is_choice = |name: &ast::Expr, value: &ast::Expr| {
+        name_of(name).zip(source.currency_column()).is_some_and(|(name, own)| name.eq_ignore_ascii_case(own))
+            && *value == ast::Expr::from(text(code))
+    };
+    filter.cloned().into_iter().flat_map(conjuncts).any(|condition| {
+        matches!(&condition, ast::Expr::BinaryOp { left, op: BinaryOperator::Eq, right }
+            if is_choice(left, right) || is_choice(right, left))
+    })
 }
 
 const FORM: &str = "a value is made of measures, aggregates, numbers and + - * /";

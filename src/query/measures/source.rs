@@ -15,7 +15,7 @@ use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
 use super::ambiguity::Ambiguity;
-use super::amounts::may_convert;
+use super::amounts::{calls_minor_unit, may_convert};
 use super::column_kinds::{ColumnRisks, SourceFactors, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
 use super::metric_texts;
 use super::value_rows::{ValueRole, ValueRows};
@@ -302,6 +302,21 @@ impl MeasureSource {
         let currency = self.currency_column().and_then(|name| place_of(name, &self.schema));
         inputs.iter().any(|column| self.risks[*column].may_be_converted)
             || may_convert(amount, &SourceFactors { schema: &self.schema, currency, risks: &self.risks })
+    }
+
+    /// May a column be in another currency than its row's?
+    pub fn may_be_converted(&self, place: usize) -> bool {
+        self.columns[place] == ColumnKind::UnclearAmount || self.risks[place].may_be_converted
+    }
+
+    /// Does `[money]` say that this amount is in the currency that its row shows? `inputs`: its columns.
+    pub(super) fn is_in_rows_currency(&self, amount: &ast::Expr, inputs: &[usize]) -> bool {
+        let is_listed = |column: &usize| matches!(self.columns[*column], ColumnKind::Amount | ColumnKind::MinorAmount);
+        let is_unsure = |column: &usize| self.may_be_converted(*column) || self.risks[*column].has_foreign_currency;
+        self.currency_column().is_some()
+            && (inputs.iter().any(is_listed) || calls_minor_unit(amount))
+            && !inputs.iter().any(|column| self.columns[*column].is_money() && is_unsure(column))
+            && !self.may_convert(amount, inputs)
     }
 
     /// Why rows that show these columns beside their currency are never exact, with the way out.

@@ -115,6 +115,7 @@ fn a_definition_that_would_give_a_wrong_number_is_refused_at_its_key() {
         (value("value = 'new(sold.price)'"), "measure.m.value", "say who is new"),
         (value("from = 'sales', value = 'returning(max(price), buyer)'"), "measure.m.value", "sums, counts"),
         (value("from = 'sales', value = 'median(kind)'"), "measure.m.value", "needs numbers"),
+        ("[money]\namounts = ['price']\nfactors = ['Price']".into(), "money.factors", "listed as money"),
         ("[money]\nrates = 'rates'".into(), "money.rates", "need `currency`"),
         ("[money]\ncurrency = 'EUR'\nrates = 'sales'".into(), "money.rates", "no owner"),
     ] {
@@ -147,6 +148,17 @@ fn minor_units_that_may_be_of_either_of_two_currencies_are_refused_until_the_mea
         let mistake = catalog(&define(from, &format!("sum({column})"))).expect_err(from);
         assert!(mistake.reason.contains("may be those of USD"), "{from}: {mistake:?}");
         assert!(catalog(&define(from, &format!("sum({column} * minor_unit('USD'))"))).is_ok(), "{from}");
+    }
+}
+
+#[test]
+fn minor_unit_is_refused_for_a_views_column_that_is_in_whole_units_already() {
+    let view = "[[view]]\nname = 'v'\nsql = 'select at, currency, buyer * minor_unit(currency) as x from sales'";
+    for money in ["", "[money]\nminor_units = ['buyer']"] {
+        let define = |value: &str| format!("{view}\n{money}\n[measure]\nm = {{ from = 'v', value = '{value}' }}");
+        assert_eq!(measure(&define("sum(x)"), "m").format, MeasureFormat::Money);
+        let mistake = catalog(&define("sum(x * minor_unit(currency))")).err().map(|it| it.reason);
+        assert!(mistake.is_some_and(|it| it.contains("change its unit twice")), "{money}");
     }
 }
 

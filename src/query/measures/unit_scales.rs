@@ -81,7 +81,7 @@ fn of_call(name: &str, arguments: &[Vec<f64>]) -> Vec<f64> {
         }
         ("minor_unit", _) => vec![LEAST_SCALE.recip()],
         ("if", [_, choices @ ..]) | ("coalesce" | "ifnull" | "greatest" | "least", choices) => choices.concat(),
-        ("nullif" | "round" | "abs" | "floor" | "ceil", [first, ..]) => first.clone(),
+        ("nullif" | "round" | "abs" | "floor" | "ceil" | "min" | "max" | "avg", [first, ..]) => first.clone(),
         _ => vec![1.0],
     }
 }
@@ -108,6 +108,8 @@ mod tests {
             "cents * if(currency = 'JPY', 1, 0.01)",
             "cents / power(10, digits)",
             "cents * minor_unit(currency)",
+            "sum(cents) * max(minor_unit(currency))",
+            "sum(cents) / max(100)",
         ];
         assert_eq!(Vec::from_iter(spellings.into_iter().filter(|it| !divides(it))), [""; 0]);
         let others = ["cents * 0.03", "cents / quantity", "cents * (percent / 100)", "cents / 10", "cents * 100"];

@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use arrow::datatypes::DataType;
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::Function;
 use sqlparser::ast;
 
-use super::amounts::{self, Factors, may_convert};
-use super::column_kinds::{kind_in, unit_in};
+use super::amounts::{self, Factors, calls_minor_unit, may_convert, operands};
+use super::column_kinds::{has_fractions, kind_in, may_be_rate, risks_in, unit_in};
 use super::source::ColumnKind;
 use super::unit_scales::may_be_scale;
 use crate::relational::RelationalPlan;
@@ -34,6 +33,19 @@ pub struct Meaning {
     is_currency: bool,
     /// It may be the number of minor units in a whole one, or its inverse.
     is_scale: bool,
+    /// It may be in another currency than its row's.
+    pub may_be_converted: bool,
+    role: FactorRole,
+}
+
+/// What a number is known to do to an amount that it multiplies. Of several inputs, the greatest counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum FactorRole {
+    #[default]
+    Unknown,
+    /// `[money] factors` says that it is no exchange rate.
+    Listed,
+    MayBeRate,
 }
 
 pub struct Meanings<'a> {
@@ -66,7 +78,10 @@ impl<'a> Meanings<'a> {
         let kind = amounts::common(all.iter().map(|it| it.kind)).unwrap_or(ColumnKind::UnclearAmount);
         let unit = amounts::common(all.iter().map(|it| it.unit)).unwrap_or(ColumnKind::UnclearAmount);
         let is_scale = all.iter().any(|it| it.is_scale);
-        self.known.insert(column, Meaning { kind, unit, is_scale, ..all.first().copied().unwrap_or_default() });
+        let may_be_converted = all.iter().any(|it| it.may_be_converted);
+        let role = all.iter().map(|it| it.role).max().unwrap_or_default();
+        let first = all.first().copied().unwrap_or_default();
+        self.known.insert(column, Meaning { kind, unit, is_scale, may_be_converted, role, ..first });
     }
 
     fn follow(&mut self, node: &PlanNode) {
@@ -121,7 +136,13 @@ impl<'a> Meanings<'a> {
 
     fn scan(&mut self, scan: &TableScan) {
         let currency = self.catalog.money().currency_field(&scan.table.schema);
+        let risks = risks_in(&scan.table, self.catalog);
         for (place, column) in scan.columns.iter().enumerate() {
+            let role = match scan.table.schema.field(place) {
+                field if self.catalog.money().is_factor(field.name()) => FactorRole::Listed,
+                field if may_be_rate(field, self.catalog) => FactorRole::MayBeRate,
+                _ => FactorRole::Unknown,
+            };
             let kind = match kind_in(&scan.table, place, self.catalog) {
                 ColumnKind::Unsummable if self.has_fractions(*column) => ColumnKind::LikelyAmount,
                 ColumnKind::Unsummable => ColumnKind::Plain,
@@ -134,13 +155,15 @@ impl<'a> Meanings<'a> {
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),
                 is_scale: false,
+                may_be_converted: risks[place].may_be_converted,
+                role,
             };
             self.known.insert(*column, meaning);
         }
     }
 
     fn has_fractions(&self, column: ColumnNumber) -> bool {
-        matches!(self.columns()[column].data_type, DataType::Decimal128(_, 1..) | DataType::Float64)
+        has_fractions(&self.columns()[column].data_type)
     }
 
     fn aggregate(&mut self, output: ColumnNumber, call: &GroupCall) {
@@ -163,7 +186,11 @@ impl<'a> Meanings<'a> {
         let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
         let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
         let is_scale = !kind.is_money() && (may_be_scale(&scalar.ast) || first.is_scale);
-        Meaning { kind, unit: self.unit(scalar), is_currency: false, is_scale, ..first }
+        let may_be_converted =
+            kind.is_money() && (inputs().any(|it| it.may_be_converted) || may_convert(&scalar.ast, self));
+        let operands = operands(&scalar.ast, self).into_iter().map(|it| self.of(it));
+        let role = operands.map(|it| it.role).max().unwrap_or_default();
+        Meaning { kind, unit: self.unit(scalar), is_currency: false, is_scale, may_be_converted, role, ..first }
     }
 
     fn unit(&self, scalar: &Scalar) -> ColumnKind {
@@ -177,7 +204,7 @@ impl<'a> Meanings<'a> {
             // A rate is for whole units, and the two currencies may differ in their digits.
             Some(MinorAmount) if may_convert(&scalar.ast, self) => UnclearAmount,
             Some(unit) => unit,
-            None if has(MinorAmount) => UnclearAmount,
+            None if has(MinorAmount) || calls_minor_unit(&scalar.ast) => UnclearAmount,
             None => LikelyAmount,
         }
     }
@@ -188,19 +215,29 @@ impl Factors<ColumnNumber> for Meanings<'_> {
         ColumnNumber::of(identifier)
     }
 
+    fn has_currencies(&self) -> bool {
+        self.known.values().any(|it| it.is_by_currency)
+    }
+
     fn is_currency(&self, column: ColumnNumber) -> bool {
         self.of(column).is_currency
     }
 
     /// An exchange rate has fractions. What makes whole units of minor ones may be a whole number, if it divides.
     fn is_rate_for(&self, amount: ColumnNumber, factor: ColumnNumber, is_divisor: bool) -> bool {
+        if amount == factor {
+            return false;
+        }
         let amount = self.of(amount);
         let own = self.of(factor);
         let is_minor = amount.kind == ColumnKind::MinorAmount;
-        let is_looked_up = matches!(own.kind, ColumnKind::Plain | ColumnKind::LikelyAmount)
-            && own.table != amount.table
-            && (own.is_by_currency || self.joins_by_currency);
-        is_minor && own.is_scale
-            || amount.kind.is_money() && is_looked_up && (self.has_fractions(factor) || is_minor && is_divisor)
+        let is_looked_up = own.table != amount.table && (own.is_by_currency || self.joins_by_currency);
+        let may_be_rate = match own.role {
+            _ if !matches!(own.kind, ColumnKind::Plain | ColumnKind::LikelyAmount) => false,
+            FactorRole::Listed => false,
+            FactorRole::MayBeRate => self.has_currencies() || is_looked_up,
+            FactorRole::Unknown => is_looked_up && (self.has_fractions(factor) || is_minor && is_divisor),
+        };
+        is_minor && own.is_scale || amount.kind.is_money() && may_be_rate
     }
 }

@@ -21,6 +21,8 @@ VIEWS = {
     "rated": "select seller, at, i.currency, cents, fee, rate, cents * rate as raw,"
     " cents * minor_unit(i.currency) * rate as dollars from items i join rates r using (currency)",
     "yen": "select seller, at, currency, cents * 0.02 as x from items where id = 2",
+    "exchanged": "select seller, at, currency, fee * xr as fee from items",
+    "daily": "select seller, window_start, currency, fees from turned_day",
     "named": "select seller, at, currency, 2 * cents as fee from items",
     "bare": "select seller, at, cents from items",
 }
@@ -39,7 +41,23 @@ MEASURES = {
     "rated_cents": ("from = 'rated', value = 'sum(raw)', currency = 'USD'", None),
     "rated_here": ("from = 'rated', value = 'sum(fee * rate)', currency = 'USD'", "8"),
     "rated_twice": ("from = 'rated', value = 'sum(fee * rate)'", None),
-    "of_yen": ("from = 'yen', value = 'sum(x * minor_unit(currency))', currency = 'USD'", "100"),
+    "of_yen": ("from = 'yen', value = 'sum(x * minor_unit(currency))', currency = 'USD'", None),
+    "own_rate": ("from = 'table.items', value = 'sum(fee * xr)', currency = 'USD'", "8"),
+    "own_rate_twice": ("from = 'table.items', value = 'sum(fee * xr)'", None),
+    "own_rate_of_cents": (
+        "from = 'table.items', value = 'sum(cents * minor_unit(currency) * xr)', currency = 'USD'",
+        "150",
+    ),
+    "own_rate_in_view": ("from = 'exchanged', value = 'sum(fee)', currency = 'USD'", "8"),
+    "own_rate_in_view_twice": ("from = 'exchanged', value = 'sum(fee)'", None),
+    "own_rate_in_metric": ("from = 'turned', value = 'sum(fees)', currency = 'USD'", "8"),
+    "own_rate_in_metric_twice": ("from = 'daily', value = 'sum(fees)'", None),
+    "by_weight": ("from = 'table.items', value = 'sum(fee * kg)'", "16"),
+    "named_dollars": ("from = 'table.items', value = 'sum(usd_fee)', currency = 'USD'", "8"),
+    "named_dollars_twice": ("from = 'table.items', value = 'sum(usd_fee)'", None),
+    "relabelled": ("from = 'table.items', value = 'sum(fee) filter (where id = 2)', currency = 'USD'", None),
+    "chosen": ("from = 'table.items', value = \"sum(fee) filter (where currency = 'USD')\", currency = 'USD'", "1"),
+    "other_digits": ("from = 'table.items', value = \"sum(cents * minor_unit('USD'))\"", None),
     "renamed": ("from = 'named', value = 'sum(fee)'", "300"),
     "shipped": ("from = 'parcels', value = 'sum(cents)', currency = 'JPY'", "700"),
     "two_units": ("from = 'mixed', value = 'sum(x)'", None),
@@ -58,7 +76,7 @@ key = ["id"]
 partition_by = "seller"
 time = "at"
 columns = {{ id = "int", seller = "int", currency = "text", cents = "int", fee = "int", kg = "decimal(8,3)",
-    at = "date" }}
+    xr = "decimal(12,6)", usd_fee = "int", at = "date" }}
 
 [[table]]
 name = "rates"
@@ -80,15 +98,23 @@ group_by = ["currency"]
 select = ["sum(cents) as cents"]
 windows = ["day"]
 
+[[metric]]
+name = "turned"
+table = "items"
+group_by = ["currency"]
+select = ["sum(fee * xr) as fees"]
+windows = ["day"]
+
 [money]
-amounts = ["fee"]
+amounts = ["fee", "usd_fee"]
+factors = ["kg"]
 minor_units = ["cents"]
 currency = "USD"
 rates = "rates"
 
 [[dashboard]]
 name = "all"
-tiles = [{{ figures = {list(MEASURES)} }}, {{ rows = "items", columns = ["cents"] }}]
+tiles = [{{ figures = {list(MEASURES)} }}, {{ rows = "items", columns = ["cents", "usd_fee"] }}]
 
 [[dashboard]]
 name = "paired"
@@ -110,7 +136,7 @@ key = ["id"]
 partition_by = "seller"
 time = "at"
 columns = { id = "int", seller = "int", currency = "text", shipping = "int", cents = "int", at = "date",
-    coupon = "text", lines = "text" }
+    coupon = "text", lines = "text", share = "double", discount = "decimal(4,3)" }
 
 [[table]]
 name = "items"
@@ -140,6 +166,7 @@ columns = { code = "text", rank = "int" }
 
 [money]
 amounts = ["shipping", "price", "x"]
+factors = ["discount"]
 minor_units = ["cents"]
 """
 LINES = "from orders o join items i on i.order_id = o.id"
@@ -204,6 +231,17 @@ SOUNDNESS = [
     (f"currency, shipping * {RATE} as dollars from orders o", "sum(dollars)", CONVERTED),
     ("currency, shipping from orders o", f"sum(shipping * {RATE})", "may be converted already"),
     ("currency, shipping from orders o", "sum(2 * shipping) filter (where currency = 'EUR')", None),
+    ("currency, shipping * (1 - share) as y from orders o", "sum(y)", CONVERTED),
+    ("currency, shipping, 1 - share as kept from orders o", "sum(shipping * kept)", "may be converted already"),
+    ("currency, shipping * (1 - share) as x from orders o", "sum(x)", None),
+    ("currency, shipping * (1 - discount) as y from orders o", "sum(y)", None),
+    ("currency, shipping, share from orders o", "sum(shipping * if(share > 0, 2, 1))", None),
+    ("currency, cents * minor_unit(coupon) as y from orders o", "sum(y)", CONVERTED),
+    (
+        "currency, y * minor_unit(currency) z from (select *, cents * minor_unit(currency) y from orders) o",
+        "sum(z)",
+        OTHER_UNIT,
+    ),
     ("currency, shipping as x from items o", "sum(x)", REPEATED),
     ("currency, sum(shipping) as x from orders o group by o.seller, o.at, currency, rollup (id)", "sum(x)", REPEATED),
 ]
@@ -312,14 +350,14 @@ def main() -> None:
         checked = server.run("config", "check", "--config", server.config)
         named = [CONFIG.splitlines()[int(line) - 1].split()[0] for line in re.findall(r"toml:(\d+):", checked.stderr)]
         doubted = sorted(name for name, (_, value) in MEASURES.items() if not value)
-        # The last ones are the lines of two tiles.
-        expect("config check", (checked.returncode, named), (0, [*doubted, "{", "{"]))
+        # The last ones are the lines of a metric, and of two tiles.
+        expect("config check", (checked.returncode, named), (0, [*doubted, "select", "{", "{"]))
         check_soundness(server, Path(folder))
         server.start()
         send(server, "rates", "currency,rate", "USD,1", "JPY,0.01", "KWD,3")
         # 85, 50 and 15 dollars.
-        rows = ["1,1,USD,8500,1", "2,1,JPY,5000,100", "3,1,KWD,5000,2", "4,1,USD,0,0"]
-        send(server, "items", "id,seller,currency,cents,fee,kg,at", *(f"{row},2,{day(2)}" for row in rows))
+        rows = ["1,1,USD,8500,1,1,1", "2,1,JPY,5000,100,0.01,1", "3,1,KWD,5000,2,3,6", "4,1,USD,0,0,1,0"]
+        send(server, "items", "id,seller,currency,cents,fee,xr,usd_fee,kg,at", *(f"{row},2,{day(2)}" for row in rows))
         send(server, "parcels", "id,seller,cents,at", f"1,1,700,{day(2)}")
         server.exact("select count(*) from converted, parcels", 0.1)
         *figures, latest = document(server.request("GET", "/api/v1/dashboards/all?key=1"))["tiles"]
@@ -327,6 +365,7 @@ def main() -> None:
             check_figure(tile)
         shown = {(row["currency"], float(row["cells"][0])) for row in latest["rows"]}
         expect("rows", shown, {("USD", 85), ("JPY", 5000), ("KWD", 5), ("USD", 0)})
+        expect("dollars by their name", [it["format"] for it in latest["columns"]], ["money", "number"])
         check_rows(server)
         expect("in SQL", float(server.exact("select measure(doubled) from measures_day", 0.1)[0][0]), 300)
         check_constants(server)

@@ -29,7 +29,7 @@ pub enum TileQuery {
     Measures(MeasureRequest),
     /// With the number of groups that are listed.
     Groups(MeasureRequest, usize),
-    Other(SqlSelect, RowReach),
+    Other(SqlSelect, QueryTraits),
 }
 
 #[derive(Clone)]
@@ -60,6 +60,24 @@ impl RowReach {
     }
 }
 
+/// What the quality of a query's answer depends on.
+#[derive(Clone, Copy)]
+pub struct QueryTraits {
+    pub reach: RowReach,
+    /// Its measures have rates of their own, so they may add up rows of several currencies.
+    pub converts_itself: bool,
+}
+
+impl QueryTraits {
+    pub fn of_source(source: &MeasureSource) -> Self {
+        Self { reach: RowReach::of_source(source), converts_itself: false }
+    }
+
+    pub fn of(measure: &Measure) -> Self {
+        Self { reach: RowReach::of(measure), converts_itself: Measure::convert_themselves(&[measure]) }
+    }
+}
+
 impl TileQuery {
     pub fn select(&self) -> SqlSelect {
         match self {
@@ -72,10 +90,10 @@ impl TileQuery {
         if let Self::Measures(request) | Self::Groups(request, _) = self { Some(request) } else { None }
     }
 
-    pub fn reach(&self) -> RowReach {
+    pub fn traits(&self) -> QueryTraits {
         match self {
-            Self::Measures(request) | Self::Groups(request, _) => RowReach::of(&request.measures[0]),
-            Self::Other(_, reach) => *reach,
+            Self::Measures(request) | Self::Groups(request, _) => QueryTraits::of(&request.measures[0]),
+            Self::Other(_, traits) => *traits,
         }
     }
 
@@ -117,12 +135,12 @@ impl TileQueries {
                 totals.map(|it| self.own(TileQuery::Groups(it.by(&by), *limit))).collect()
             }
             TileKind::Cohorts(measure) => {
-                vec![self.own(TileQuery::Other(cohorts(measure, scope), RowReach::of(measure)))]
+                vec![self.own(TileQuery::Other(cohorts(measure, scope), QueryTraits::of(measure)))]
             }
             TileKind::Rows { source, columns, page } => {
                 let list = RowList { source, columns, currency: None, offset: page.offset, limit: page.limit, catalog };
                 let select = list.of_span(scope, tile.kind.order().ok().flatten());
-                vec![self.own(TileQuery::Other(select, RowReach::of_source(source)))]
+                vec![self.own(TileQuery::Other(select, QueryTraits::of_source(source)))]
             }
             TileKind::Section | TileKind::Refused { .. } => Vec::new(),
         }
@@ -163,6 +181,7 @@ fn read_alike(one: &Measure, other: &Measure) -> bool {
     one.sources() == other.sources()
         && one.apart_by() == other.apart_by()
         && is_converted(one) == is_converted(other)
+        && Measure::convert_themselves(&[one]) == Measure::convert_themselves(&[other])
         && !one.formula.looks_back()
         && !other.formula.looks_back()
 }

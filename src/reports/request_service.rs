@@ -14,7 +14,7 @@ use crate::document::{AnsweredMeasure, MeasureAnswer, MeasureDocument, PeriodDoc
 use crate::figures::{Figures, MeasureRows};
 use crate::ordering::OrderTerm;
 use crate::period::AFTER;
-use crate::queries::{QueryPlace, RowReach, TileQueries};
+use crate::queries::{QueryPlace, QueryTraits, TileQueries};
 use crate::request::{MeasureRequest, RequestScope};
 use crate::rights::MeasureRights;
 use crate::rows::{self, RowList};
@@ -115,7 +115,7 @@ impl ReportRun<'_> {
         let list =
             RowList { source, columns: &columns, currency, offset: request.places.start, limit, catalog: self.catalog };
         let select = list.counted(counted, &request.scope, request.times.clone());
-        let answer = self.answer(select, RowReach::of(request.measure)).await?;
+        let answer = self.answer(select, QueryTraits::of(request.measure)).await?;
         let mut quality = answer.quality;
         self.judge_rows(source, &columns, &mut quality);
         let period = &request.scope.period;

@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use crate::built_requests::BuiltRequests;
 use crate::names::{self, NameTable, Names, Unnamed};
 use crate::period::Period;
-use crate::queries::{RowReach, TileAnswer, TileQuery};
+use crate::queries::{QueryTraits, RowReach, TileAnswer, TileQuery};
 use crate::spans::SpanRequest;
 use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
 use crate::{clocks, definitions_service};
@@ -130,16 +130,16 @@ impl<'a> ReportRun<'a> {
         result.map(|result| (result.rows, result.quality))
     }
 
-    pub async fn answer(&self, select: SqlSelect, reach: RowReach) -> Result<TileAnswer, QueryError> {
-        self.answer_built(&Arc::new(BuiltQuery::new(select)), reach).await
+    pub async fn answer(&self, select: SqlSelect, traits: QueryTraits) -> Result<TileAnswer, QueryError> {
+        self.answer_built(&Arc::new(BuiltQuery::new(select)), traits).await
     }
 
-    async fn answer_built(&self, built: &Arc<BuiltQuery>, reach: RowReach) -> Result<TileAnswer, QueryError> {
+    async fn answer_built(&self, built: &Arc<BuiltQuery>, traits: QueryTraits) -> Result<TileAnswer, QueryError> {
         // The route has checked the measures. In another zone they may read rows, which the caller itself may not.
         let (rows, mut quality) = self.ask(built, &Arc::new(self.caller.for_dashboard())).await?;
-        quality.affects_all_times |= reach == RowReach::AnyTime;
+        quality.affects_all_times |= traits.reach == RowReach::AnyTime;
         // Without that list any decimal is taken for an amount, also a weight.
-        if self.catalog.money().amounts.is_some() {
+        if self.catalog.money().amounts.is_some() && !traits.converts_itself {
             quality.doubt_added_currencies();
         }
         // Of some table nothing could be read. Sales less no refunds would look like a number.
@@ -147,7 +147,7 @@ impl<'a> ReportRun<'a> {
             return Err(QueryError::QualityNotMet(quality.first_reason()));
         }
         let has_other_clocks = clocks::other_than_clusters(self.caller.timezone, self.catalog).is_some();
-        let shifts_times = reach != RowReach::OwnWindow || has_other_clocks;
+        let shifts_times = traits.reach != RowReach::OwnWindow || has_other_clocks;
         let quality = TileQuality::of(&quality, self.catalog.calendar(), shifts_times);
         Ok(TileAnswer { rows, quality, has_only_top_groups: false })
     }
@@ -155,10 +155,10 @@ impl<'a> ReportRun<'a> {
     pub async fn answer_to(&self, query: &TileQuery) -> Result<TileAnswer, QueryError> {
         let built =
             query.request().map_or_else(|| Arc::new(BuiltQuery::new(query.select())), |it| self.built.query(it));
-        let answer = self.answer_built(&built, query.reach()).await;
+        let answer = self.answer_built(&built, query.traits()).await;
         let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups()).flatten();
         let Some(top) = top else { return answer };
-        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(top, query.reach())).await? })
+        Ok(TileAnswer { has_only_top_groups: true, ..Box::pin(self.answer(top, query.traits())).await? })
     }
 
     /// Work that needs so much memory. If that is much, it is no work for a worker.

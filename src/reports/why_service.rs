@@ -6,7 +6,7 @@ use holdfast_query::engine::answer_bytes;
 
 use crate::document::ExplanationDocument;
 use crate::names::Unnamed;
-use crate::queries::{RowReach, TileAnswer};
+use crate::queries::{QueryTraits, TileAnswer};
 use crate::run_service::ReportRun;
 use crate::why::{WhyError, WhyQuery};
 
@@ -30,7 +30,7 @@ impl ReportRun<'_> {
     }
 
     pub async fn explanation(&self, query: WhyQuery<'_>) -> Result<ExplanationDocument, WhyError> {
-        let mut answer = self.answer(query.select(), RowReach::of(query.measure)).await?;
+        let mut answer = self.answer(query.select(), QueryTraits::of(query.measure)).await?;
         self.judge(query.measure, &mut answer.quality);
         let mut document = self.causes(&query, answer).await?;
         let groups = document.causes.iter_mut().flat_map(|cause| &mut cause.groups);

@@ -57,8 +57,9 @@ impl fmt::Display for Ambiguity {
             ),
             Self::Relabelled(value) => write!(
                 out,
-                "'{value}' is in its row's currency, and `currency` does not convert it. Leave `currency` out; [money] \
-                 rates convert. If it is in that currency in every row, take it out of [money] amounts"
+                "'{value}' has an amount in its row's currency, and `currency` does not convert it. Multiply each amount by \
+                 its rate; or none, and leave `currency` out, so that [money] rates convert. A column that is in that \
+                 currency in every row does not belong in [money] amounts"
             ),
             Self::Repeated(value) => write!(
                 out,

@@ -56,7 +56,7 @@ pub fn kind(expr: &ast::Expr, kind_of: &impl Fn(&str) -> ColumnKind) -> Option<C
 }
 
 /// Or anything else that keeps no unit of its operands.
-fn is_condition(expr: &ast::Expr) -> bool {
+pub fn is_condition(expr: &ast::Expr) -> bool {
     use BinaryOperator::{Divide, Minus, Modulo, Multiply, Plus};
     use ast::Expr::{Between, BinaryOp, InList, IsNotNull, IsNull};
     match expr {
@@ -66,7 +66,7 @@ fn is_condition(expr: &ast::Expr) -> bool {
 }
 
 /// The only factor that is known to change an amount's unit. No constant fits all currencies.
-fn is_minor_unit(expr: &ast::Expr) -> bool {
+pub fn is_minor_unit(expr: &ast::Expr) -> bool {
     matches!(without_parentheses(expr), ast::Expr::Function(call) if function_name(call).is_some_and(|it| it == MINOR_UNIT))
 }
 
@@ -84,50 +84,8 @@ pub fn calls_minor_unit(expr: &ast::Expr) -> bool {
     has_part(&mut expr.clone(), &mut |part| is_minor_unit(part))
 }
 
-/// What an expression's columns may do to an amount. `C` names a column.
-pub trait Factors<C: Copy> {
-    /// The column that an identifier names.
-    fn column(&self, identifier: &ast::Expr) -> Option<C>;
-
-    /// Do rows have a currency of their own?
-    fn has_currencies(&self) -> bool;
-
-    fn is_currency(&self, column: C) -> bool;
-
-    fn is_rate_for(&self, amount: C, factor: C, is_divisor: bool) -> bool;
-}
-
-/// Does it multiply or divide by what may be an exchange rate, by what it chooses by the currency, or by the minor unit of
-/// another currency than the row's?
-pub fn may_convert<C: Copy>(expr: &ast::Expr, factors: &impl Factors<C>) -> bool {
-    let has_currency = |names: Vec<ast::Expr>| {
-        names.iter().filter_map(|name| factors.column(name)).any(|column| factors.is_currency(column))
-    };
-    let reads_currency = has_currency(identifiers(expr, is_minor_unit));
-    has_part(&mut expr.clone(), &mut |part| {
-        if is_minor_unit(part) {
-            return factors.has_currencies() && !has_currency(identifiers(part, |_| false));
-        }
-        let ast::Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } = part
-        else {
-            return false;
-        };
-        let others = operands(right, factors);
-        let is_quotient = *op == BinaryOperator::Divide;
-        let is_pair =
-            |one, other| factors.is_rate_for(one, other, is_quotient) || factors.is_rate_for(other, one, false);
-        reads_currency || operands(left, factors).into_iter().any(|one| others.iter().any(|it| is_pair(one, *it)))
-    })
-}
-
-/// The columns whose values it computes with.
-pub fn operands<C: Copy>(expr: &ast::Expr, factors: &impl Factors<C>) -> Vec<C> {
-    let names = identifiers(expr, |part| is_minor_unit(part) || is_condition(part));
-    names.iter().filter_map(|name| factors.column(name)).collect()
-}
-
 /// Outside of the parts that it `skips`.
-fn identifiers(expr: &ast::Expr, skips: fn(&ast::Expr) -> bool) -> Vec<ast::Expr> {
+pub fn identifiers(expr: &ast::Expr, skips: fn(&ast::Expr) -> bool) -> Vec<ast::Expr> {
     let mut expr = expr.clone();
     let mut rest = vec![&mut expr];
     let mut found = Vec::new();

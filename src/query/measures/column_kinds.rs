@@ -7,12 +7,13 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, Schema};
 use holdfast_model::aggregate_call::AggregateCall;
 use holdfast_model::catalog::Catalog;
-use holdfast_model::expr::{Expr, parse_whole};
+use holdfast_model::expr::parse_whole;
 use holdfast_model::metric::{Aggregate, Function, MetricTable};
 use holdfast_model::schema::Table;
 use sqlparser::ast;
 
-use super::amounts::{self, Factors, may_convert};
+use super::amounts;
+use super::own_rates::{Factors, OwnConversion};
 use super::source::{ColumnKind, place_of};
 use super::value_rows::ValueRows;
 use super::view_columns::Meanings;
@@ -30,8 +31,7 @@ pub struct ColumnRisks {
     pub unit: ColumnKind,
     /// The source's columns that may be its exchange rate.
     pub rates: Vec<usize>,
-    /// Its name has a currency, or a metric has computed it by what may be a rate.
-    pub may_be_converted: bool,
+    pub conversion: OwnConversion,
 }
 
 /// Those of a source, by their places.
@@ -55,6 +55,10 @@ impl Factors<usize> for SourceFactors<'_> {
         self.currency == Some(column)
     }
 
+    fn conversion(&self, column: usize) -> OwnConversion {
+        self.risks[column].conversion
+    }
+
     fn is_rate_for(&self, amount: usize, factor: usize, _is_divisor: bool) -> bool {
         self.risks.get(amount).is_some_and(|it| it.rates.contains(&factor))
     }
@@ -65,30 +69,33 @@ pub fn risks_in(table: &MetricTable, catalog: &Catalog) -> Vec<ColumnRisks> {
     let of_rows = conversion_risks(&rows.schema, catalog);
     let factors =
         SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &of_rows };
-    let may_be_converted = |aggregate: &Aggregate| {
-        let inputs = aggregate.argument.iter().flat_map(Expr::columns);
-        inputs.into_iter().any(|column| of_rows[column].may_be_converted)
-            || argument_of(aggregate).is_some_and(|argument| may_convert(&argument, &factors))
-    };
     let mut all = conversion_risks(&table.schema, catalog);
     for (place, risks) in all.iter_mut().enumerate() {
         risks.rows = ValueRows::in_source(repeats_in(table, place));
-        risks.may_be_converted = aggregate_at(table, place).map_or(risks.may_be_converted, may_be_converted);
+        if let Some(aggregate) = aggregate_at(table, place) {
+            let is_count = matches!(aggregate.function, Function::Count | Function::CountDistinct);
+            let argument = argument_of(aggregate).filter(|_| !is_count);
+            risks.conversion = argument.map(|it| OwnConversion::of(&it, &factors)).unwrap_or_default();
+        }
     }
     all
 }
 
 /// By the names and types of a table's columns.
 fn conversion_risks(schema: &Schema, catalog: &Catalog) -> Vec<ColumnRisks> {
-    let has_currency = catalog.money().currency_field(schema).is_some();
+    let money = catalog.money();
     let risks = |own: usize| {
-        if !has_currency || !kind_of(schema.field(own), catalog).is_money() {
+        let field = schema.field(own);
+        if money.currency_field(schema).is_none() || money.is_factor(field.name()) {
             return ColumnRisks::default();
         }
-        let is_rate = |place: &usize| *place != own && may_be_rate(schema.field(*place), catalog);
+        let is_money = kind_of(field, catalog).is_money();
+        let is_rate = |place: &usize| is_money && *place != own && may_be_rate(schema.field(*place), catalog);
+        let may_be_converted = money.names_a_currency(field.name());
+        let has_unconverted_term = !may_be_converted && money.lists_as_amount(field.name());
         ColumnRisks {
             rates: (0..schema.fields().len()).filter(is_rate).collect(),
-            may_be_converted: catalog.money().names_a_currency(schema.field(own).name()),
+            conversion: OwnConversion { may_be_converted, has_unconverted_term },
             ..ColumnRisks::default()
         }
     };
@@ -99,10 +106,12 @@ pub fn has_fractions(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Decimal128(_, 1..) | DataType::Float64)
 }
 
-/// It has fractions, and `[money]` does not say what it is.
+/// It has fractions, or is a text that they may be read from, and `[money]` does not say what it is.
 pub fn may_be_rate(field: &Field, catalog: &Catalog) -> bool {
     let money = catalog.money();
-    has_fractions(field.data_type()) && !money.is_factor(field.name()) && !money.lists_as_amount(field.name())
+    (has_fractions(field.data_type()) || *field.data_type() == DataType::Utf8)
+        && !money.is_factor(field.name())
+        && !money.lists_as_amount(field.name())
 }
 
 /// Does `[money]` list a view's column? A name that one of its tables has, too, may be listed for that one alone.
@@ -112,19 +121,22 @@ fn is_listed_for_view(plan: &RelationalPlan, place: usize, catalog: &Catalog) ->
     catalog.money().lists_as_amount(name) && plan.scans().all(|scan| place_of(name, &scan.table.schema).is_none())
 }
 
-/// It needs a stack of `PLANNER_STACK_BYTES`.
-pub fn risks_of_view(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnRisks> {
+/// `kinds`: of its columns. It needs a stack of `PLANNER_STACK_BYTES`.
+pub fn risks_of_view(plan: &RelationalPlan, kinds: &[ColumnKind], catalog: &Catalog) -> Vec<ColumnRisks> {
     let rows = ViewRows::new(plan);
     let currencies = ViewCurrencies::new(plan, &rows, catalog);
     let currency = catalog.money().currency_field(&plan.schema()).map(|place| plan.result.columns[place]);
-    let meanings = Meanings::new(plan, catalog);
+    let mut meanings = Meanings::new(plan, catalog);
     let all = &plan.result.columns;
+    for (place, column) in all.iter().enumerate() {
+        meanings.take_for(*column, kinds[place], is_listed_for_view(plan, place, catalog));
+    }
     let risks = |own: usize| ColumnRisks {
         rows: rows.in_source(all[own]),
         has_foreign_currency: currency.is_some_and(|currency| currencies.of(all[own], &[currency]).is_empty()),
         unit: meanings.of(all[own]).unit,
         rates: (0..all.len()).filter(|place| meanings.is_rate_for(all[own], all[*place], false)).collect(),
-        may_be_converted: meanings.of(all[own]).may_be_converted && !is_listed_for_view(plan, own, catalog),
+        conversion: meanings.of(all[own]).conversion,
     };
     (0..all.len()).map(risks).collect()
 }

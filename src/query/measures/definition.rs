@@ -28,7 +28,6 @@ use super::source::{ColumnKind, MeasureSource, SourceCurrency, place_of};
 use super::timings::{self, Timing};
 use super::unit_scales::may_make_whole_units;
 use super::{DefinitionMistake, Measure, MeasureCurrency, Measures, amounts};
-use crate::sql::amounts::converted;
 use crate::sql::builder::{SqlCast, SqlExpr, call, column, number, text};
 use crate::sql::pruning::conjuncts;
 
@@ -235,7 +234,16 @@ impl<'a> Definer<'a> {
                 if differ && matches!(operator, Arithmetic::Add | Arithmetic::Subtract) {
                     return Err(format!("only one side of '{ast}' is money; [money] amounts says which columns are"));
                 }
-                let formula = left.binary(operator, right);
+                let is_product = matches!(operator, Arithmetic::Multiply | Arithmetic::Divide);
+                let may_convert = is_product && (is_rate_for(&left, &right) || is_rate_for(&right, &left));
+                let mut formula = left.binary(operator, right);
+                if may_convert {
+                    let ambiguity = Some(Ambiguity::Converted(ast.to_string()));
+                    let doubted = |part: &Arc<Part>| {
+                        Arc::new(Part { ambiguity: ambiguity.clone(), over_rows: None, ..Part::clone(part) })
+                    };
+                    formula = formula.with_parts(&|part| Ok::<_, String>(doubted(part)))?;
+                }
                 if self.may_divide_twice(ast, &formula) {
                     return Err(format!(
                         "a measure is in whole units already, and '{ast}' would divide it again. Leave that out; or, for \
@@ -357,10 +365,9 @@ impl<'a> Definer<'a> {
         }
         let money = money.map(|it| it.money);
         let converts_itself =
-            scope.config.currency.is_some() && amount.is_some_and(|it| source.may_convert(it, &inputs));
-        if let Some(currency) = source.currency_column().filter(|_| converts_itself) {
-            value = converted(value, column(currency));
-        }
+            scope.config.currency.is_some() && amount.is_some_and(|it| source.conversion_of(it).is_whole());
+        let is_typical = money.is_none() && call.like() != Function::Sum;
+        let may_be_rate = is_typical && amount.is_some_and(|it| source.may_be_rate(it, self.catalog));
         let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
         let part = |function, money, is_whole_number| {
@@ -370,6 +377,8 @@ impl<'a> Definer<'a> {
                 is_whole_number,
                 counts_minor_units: counts_minor_units && Option::is_some(&money),
                 money,
+                converts_itself,
+                may_be_rate,
                 ambiguity: ambiguity.as_ref().or(scope.ambiguity).cloned(),
                 ..Part::tally(source.clone(), value.clone())
             }))
@@ -402,14 +411,16 @@ impl<'a> Definer<'a> {
             matches!(call.like(), Function::Sum | Function::Avg) && source.repeats(argument, call.filter.as_ref());
         let misread = source.misread_amounts(inputs, is_by_row);
         let unclear = unclear.map(|column| Ambiguity::Money(source.schema.field(*column).name().clone()));
+        let conversion = source.conversion_of(argument);
         // A metric without the currency has no other way to say it, also where its rows are read.
-        let shows_currency = scope.source.is_some_and(|it| it.currency_column().is_some());
+        let shows_currency =
+            scope.source.is_some_and(|it| it.currency_column().is_some()) && source.shows_currency_of(inputs);
         let names_other = config.currency.as_ref().is_some_and(|code| !chooses(call.filter.as_ref(), code, source));
+        let is_contradicted = conversion.has_unconverted_term && (shows_currency || conversion.may_be_converted);
         let converted = if is_by_row {
-            source.may_convert(argument, inputs).then(|| Ambiguity::Converted(argument.to_string()))
+            conversion.may_be_converted.then(|| Ambiguity::Converted(argument.to_string()))
         } else {
-            (money.is_some() && names_other && shows_currency && source.is_in_rows_currency(argument, inputs))
-                .then(|| Ambiguity::Relabelled(argument.to_string()))
+            (money.is_some() && names_other && is_contradicted).then(|| Ambiguity::Relabelled(argument.to_string()))
         };
         misread.or(unclear).or(converted).or_else(|| repeats.then(|| Ambiguity::Repeated(argument.to_string())))
     }
@@ -431,6 +442,7 @@ impl<'a> Definer<'a> {
             kind => kind.unwrap_or(ColumnKind::Plain),
         };
         let kind = amounts::kind(argument, &kind_of);
+        let is_minor = |name: &ast::Expr| name_of(name).is_some_and(|name| kind_of(&name) == ColumnKind::MinorAmount);
         match kind {
             None if amounts::calls_minor_unit(argument) => {
                 return Err(format!(
@@ -438,7 +450,7 @@ impl<'a> Definer<'a> {
                      [money] minor_units, or `fee / minor_unit(currency)` for one of whole units"
                 ));
             }
-            None if source.columns.contains(&ColumnKind::MinorAmount) => {
+            None if amounts::identifiers(argument, |_| false).iter().any(is_minor) => {
                 return Err(format!(
                     "it is unclear whether '{argument}' is in minor units. Leave out what divides by a power of ten, put a \
                      share in parentheses as in `cents * (percent / 100)`, or multiply by minor_unit(currency) first"
@@ -446,7 +458,8 @@ impl<'a> Definer<'a> {
             }
             None if has_currencies && config.currency.is_none() => {
                 return Err(format!(
-                    "no exchange rate converts '{argument}', if its columns are money; [money] amounts says which are"
+                    "no exchange rate converts '{argument}', if its columns are money; [money] amounts says which are, and \
+                     factors which are not"
                 ));
             }
             None | Some(ColumnKind::Plain) => return Ok(None),
@@ -531,6 +544,12 @@ impl<'a> Definer<'a> {
             _ => Ok(measure),
         }
     }
+}
+
+/// As in `sum(price) * avg(rate)`.
+fn is_rate_for(amount: &Formula, factor: &Formula) -> bool {
+    let is_by_row = |part: &&Arc<Part>| matches!(part.money, Some(PartMoney::OfRow | PartMoney::Converted { .. }));
+    amount.parts().iter().any(is_by_row) && factor.parts().iter().any(|part| part.may_be_rate)
 }
 
 /// Does an aggregate's filter let only rows of this currency pass?

@@ -90,7 +90,7 @@ pub(super) struct NullNote {
 pub struct Expansion {
     pub edits: Arc<TreeEdits>,
     pub nulls: NullVisibility,
-    /// A measure may be no money, so that its aggregate may meet several currencies and be right.
+    /// A measure may be no money, or converted, so that its aggregate may meet several currencies and be right.
     pub may_mix_currencies: bool,
     /// The definition of one of its measures is.
     pub is_ambiguous: bool,

@@ -26,6 +26,7 @@ pub mod listing;
 mod metric_texts;
 mod named_rows;
 pub mod null_visibility;
+mod own_rates;
 pub mod part;
 mod query_names;
 pub mod select;
@@ -52,6 +53,7 @@ use crate::relational::view_schema;
 use crate::sql::visible_tables;
 use conversion::ExchangeRates;
 use formula::Formula;
+use part::{Part, PartMoney};
 use source::{Dimension, MeasureSource, SourceClocks};
 
 #[derive(Debug, Clone)]
@@ -140,6 +142,7 @@ impl Measures {
             let Some((metric, _)) = measure.name.split_once('.') else {
                 return Some(DefinitionMistake::at(&["measure", &measure.name, "from"], reason));
             };
+            let reason = format!("{reason}. Only a measure with from = \"{metric}\" can have keys");
             let place = catalog.metrics().iter().position(|it| *it.name == *metric)?;
             Some(DefinitionMistake::at(&["metric", &place.to_string(), "select"], reason))
         };
@@ -172,6 +175,14 @@ impl Measure {
     /// In `[measure]`, and not a metric's own.
     pub fn is_defined(&self) -> bool {
         !self.name.contains('.')
+    }
+
+    /// Have they amounts in one currency, all by rates of their own? Then those may come from rows of any currencies.
+    pub fn convert_themselves(measures: &[&Self]) -> bool {
+        let parts = measures.iter().flat_map(|measure| measure.formula.parts());
+        let is_fixed = |part: &&Arc<Part>| part.converts_itself || matches!(part.money, Some(PartMoney::In(_)));
+        let fixed: Vec<_> = parts.filter(is_fixed).collect();
+        !fixed.is_empty() && fixed.iter().all(|part| part.converts_itself)
     }
 
     pub fn is_ambiguous(&self) -> bool {

@@ -23,6 +23,10 @@ pub struct Part {
     pub money: Option<PartMoney>,
     /// Its source has minor units, of which `argument` makes whole ones.
     pub counts_minor_units: bool,
+    /// Its measure has a `currency`, and `argument` may have rates to it.
+    pub converts_itself: bool,
+    /// It is a typical value of a column that may be an exchange rate.
+    pub may_be_rate: bool,
     pub ambiguity: Option<Ambiguity>,
     /// Of a merchant's rows with one value of this, only the earliest count.
     pub first_by: Option<SqlExpr>,
@@ -95,6 +99,8 @@ impl Part {
             sums_doubles: false,
             money: None,
             counts_minor_units: false,
+            converts_itself: false,
+            may_be_rate: false,
             ambiguity: None,
             first_by: None,
             level: None,

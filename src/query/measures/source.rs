@@ -15,9 +15,11 @@ use holdfast_model::window::WindowKind;
 use sqlparser::ast;
 
 use super::ambiguity::Ambiguity;
-use super::amounts::{calls_minor_unit, may_convert};
-use super::column_kinds::{ColumnRisks, SourceFactors, derived_kinds, guessed_kinds, kind_in, risks_in, risks_of_view};
+use super::column_kinds::{
+    ColumnRisks, SourceFactors, derived_kinds, guessed_kinds, kind_in, may_be_rate, risks_in, risks_of_view,
+};
 use super::metric_texts;
+use super::own_rates::{OwnConversion, operands};
 use super::value_rows::{ValueRole, ValueRows};
 use crate::relational::view_plan;
 use crate::sql::amounts::MINOR_UNIT;
@@ -211,7 +213,7 @@ impl MeasureSource {
         let mut guessed = guessed_kinds(&plan, catalog);
         let columns = stacker::grow(PLANNER_STACK_BYTES, || derived_kinds(&plan, &guessed, catalog));
         let mut source = Self::of_relation(name, schema.clone(), columns, time, view.owner.clone(), catalog);
-        source.risks = stacker::grow(PLANNER_STACK_BYTES, || risks_of_view(&plan, catalog));
+        source.risks = stacker::grow(PLANNER_STACK_BYTES, || risks_of_view(&plan, &source.columns, catalog));
         // 0.3.0 had no minor units, so no definition needs a guess in their place.
         for place in (0..guessed.len()).filter(|place| source.columns[*place] == ColumnKind::MinorAmount) {
             guessed[place] = ColumnKind::MinorAmount;
@@ -297,26 +299,28 @@ impl MeasureSource {
         units.or_else(|| columns.iter().find(is_foreign).map(name).map(Ambiguity::Currency))
     }
 
-    /// May this amount be in another currency than its row's? `inputs`: its columns.
-    pub(super) fn may_convert(&self, amount: &ast::Expr, inputs: &[usize]) -> bool {
+    fn factors(&self) -> SourceFactors<'_> {
         let currency = self.currency_column().and_then(|name| place_of(name, &self.schema));
-        inputs.iter().any(|column| self.risks[*column].may_be_converted)
-            || may_convert(amount, &SourceFactors { schema: &self.schema, currency, risks: &self.risks })
+        SourceFactors { schema: &self.schema, currency, risks: &self.risks }
+    }
+
+    pub(super) fn conversion_of(&self, amount: &ast::Expr) -> OwnConversion {
+        OwnConversion::of(amount, &self.factors())
+    }
+
+    pub(super) fn may_be_rate(&self, value: &ast::Expr, catalog: &Catalog) -> bool {
+        operands(value, &self.factors()).into_iter().any(|column| may_be_rate(self.schema.field(column), catalog))
     }
 
     /// May a column be in another currency than its row's?
     pub fn may_be_converted(&self, place: usize) -> bool {
-        self.columns[place] == ColumnKind::UnclearAmount || self.risks[place].may_be_converted
+        self.columns[place] == ColumnKind::UnclearAmount || self.risks[place].conversion.may_be_converted
     }
 
-    /// Does `[money]` say that this amount is in the currency that its row shows? `inputs`: its columns.
-    pub(super) fn is_in_rows_currency(&self, amount: &ast::Expr, inputs: &[usize]) -> bool {
-        let is_listed = |column: &usize| matches!(self.columns[*column], ColumnKind::Amount | ColumnKind::MinorAmount);
-        let is_unsure = |column: &usize| self.may_be_converted(*column) || self.risks[*column].has_foreign_currency;
+    /// Is the column with the currency that of all these?
+    pub(super) fn shows_currency_of(&self, columns: &[usize]) -> bool {
         self.currency_column().is_some()
-            && (inputs.iter().any(is_listed) || calls_minor_unit(amount))
-            && !inputs.iter().any(|column| self.columns[*column].is_money() && is_unsure(column))
-            && !self.may_convert(amount, inputs)
+            && !columns.iter().any(|it| self.columns[*it].is_money() && self.risks[*it].has_foreign_currency)
     }
 
     /// Why rows that show these columns beside their currency are never exact, with the way out.

@@ -153,6 +153,7 @@ impl<'a> TableEditor<'a> {
         // Otherwise any decimal is taken for an amount, also a weight.
         let are_amounts_named = self.input.catalog.money().amounts.is_some();
         self.result.may_mix_currencies |= !are_amounts_named && measures.iter().any(|it| it.apart_by().is_none());
+        self.result.may_mix_currencies |= Measure::convert_themselves(&Vec::from_iter(measures.iter().map(|it| &**it)));
         let mut currencies = Vec::new();
         add_new(&mut currencies, measures.iter().filter_map(|measure| measure.sole_currency()));
         if currencies.len() > 1 {

@@ -10,8 +10,9 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::metric::Function;
 use sqlparser::ast;
 
-use super::amounts::{self, Factors, calls_minor_unit, may_convert, operands};
+use super::amounts::{self, calls_minor_unit};
 use super::column_kinds::{has_fractions, kind_in, may_be_rate, risks_in, unit_in};
+use super::own_rates::{Factors, OwnConversion, may_convert, operands};
 use super::source::ColumnKind;
 use super::unit_scales::may_be_scale;
 use crate::relational::RelationalPlan;
@@ -33,8 +34,7 @@ pub struct Meaning {
     is_currency: bool,
     /// It may be the number of minor units in a whole one, or its inverse.
     is_scale: bool,
-    /// It may be in another currency than its row's.
-    pub may_be_converted: bool,
+    pub conversion: OwnConversion,
     role: FactorRole,
 }
 
@@ -72,16 +72,26 @@ impl<'a> Meanings<'a> {
         self.known.get(&column).copied().unwrap_or_default()
     }
 
+    /// For a column of the result, which may be money by its name or type alone. `is_listed`: `[money]` says that it is in
+    /// its row's currency.
+    pub fn take_for(&mut self, column: ColumnNumber, kind: ColumnKind, is_listed: bool) {
+        let meaning = self.known.entry(column).or_default();
+        if !meaning.kind.is_money() && kind.is_money() {
+            meaning.kind = kind;
+        }
+        meaning.conversion.may_be_converted &= !is_listed;
+    }
+
     /// `column` has the values of any of `sources`.
     fn copy(&mut self, column: ColumnNumber, sources: impl IntoIterator<Item = ColumnNumber>) {
         let all: Vec<_> = sources.into_iter().map(|source| self.of(source)).collect();
         let kind = amounts::common(all.iter().map(|it| it.kind)).unwrap_or(ColumnKind::UnclearAmount);
         let unit = amounts::common(all.iter().map(|it| it.unit)).unwrap_or(ColumnKind::UnclearAmount);
         let is_scale = all.iter().any(|it| it.is_scale);
-        let may_be_converted = all.iter().any(|it| it.may_be_converted);
+        let conversion = all.iter().map(|it| it.conversion).fold(OwnConversion::default(), OwnConversion::or);
         let role = all.iter().map(|it| it.role).max().unwrap_or_default();
         let first = all.first().copied().unwrap_or_default();
-        self.known.insert(column, Meaning { kind, unit, is_scale, may_be_converted, role, ..first });
+        self.known.insert(column, Meaning { kind, unit, is_scale, conversion, role, ..first });
     }
 
     fn follow(&mut self, node: &PlanNode) {
@@ -155,7 +165,7 @@ impl<'a> Meanings<'a> {
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),
                 is_scale: false,
-                may_be_converted: risks[place].may_be_converted,
+                conversion: risks[place].conversion,
                 role,
             };
             self.known.insert(*column, meaning);
@@ -186,11 +196,11 @@ impl<'a> Meanings<'a> {
         let inputs = || scalar.inputs.iter().map(|input| self.of(*input));
         let first = inputs().find(|it| it.kind.is_money()).or_else(|| inputs().next()).unwrap_or_default();
         let is_scale = !kind.is_money() && (may_be_scale(&scalar.ast) || first.is_scale);
-        let may_be_converted =
-            kind.is_money() && (inputs().any(|it| it.may_be_converted) || may_convert(&scalar.ast, self));
+        let is_number = scalar.expr.data_type().is_numeric();
+        let conversion = if is_number { OwnConversion::of(&scalar.ast, self) } else { OwnConversion::default() };
         let operands = operands(&scalar.ast, self).into_iter().map(|it| self.of(it));
         let role = operands.map(|it| it.role).max().unwrap_or_default();
-        Meaning { kind, unit: self.unit(scalar), is_currency: false, is_scale, may_be_converted, role, ..first }
+        Meaning { kind, unit: self.unit(scalar), is_currency: false, is_scale, conversion, role, ..first }
     }
 
     fn unit(&self, scalar: &Scalar) -> ColumnKind {
@@ -217,6 +227,10 @@ impl Factors<ColumnNumber> for Meanings<'_> {
 
     fn has_currencies(&self) -> bool {
         self.known.values().any(|it| it.is_by_currency)
+    }
+
+    fn conversion(&self, column: ColumnNumber) -> OwnConversion {
+        self.of(column).conversion
     }
 
     fn is_currency(&self, column: ColumnNumber) -> bool {

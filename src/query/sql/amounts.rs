@@ -10,7 +10,6 @@ use holdfast_model::metric::{Aggregate, Metric, MetricTable};
 use holdfast_model::money::Money;
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::builder::SqlExpr;
 use super::money_marks::mark_of;
 use super::pruning::conjuncts;
 use super::rewrite::{children, without_parentheses};
@@ -148,11 +147,6 @@ pub fn of_expression<C: Copy + PartialEq>(expr: &ast::Expr, find: FindColumn<'_,
         let table = columns.iter().map(|(_, it)| it.table).reduce(|one, other| one.filter(|_| one == other));
         ColumnMoney { table: table.flatten(), currency: None }
     })
-}
-
-/// The same value, which no longer counts as being in its row's currency.
-pub fn converted(value: SqlExpr, currency: SqlExpr) -> SqlExpr {
-    value.only_if(currency.clone().present().or(currency.missing()))
 }
 
 /// Of `case when … then VALUE end`, if it names no currency. A measure's check that its group has one currency is of this form.

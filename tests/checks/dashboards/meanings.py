@@ -22,6 +22,8 @@ VIEWS = {
     " cents * minor_unit(i.currency) * rate as dollars from items i join rates r using (currency)",
     "yen": "select seller, at, currency, cents * 0.02 as x from items where id = 2",
     "exchanged": "select seller, at, currency, fee * xr as fee from items",
+    "no_currency": "select seller, at, sum(fee * xr) as x from items group by 1, 2",
+    "half_converted": "select seller, at, fee * xr - fee as x from items",
     "daily": "select seller, window_start, currency, fees from turned_day",
     "named": "select seller, at, currency, 2 * cents as fee from items",
     "bare": "select seller, at, cents from items",
@@ -52,6 +54,10 @@ MEASURES = {
     "own_rate_in_view_twice": ("from = 'exchanged', value = 'sum(fee)'", None),
     "own_rate_in_metric": ("from = 'turned', value = 'sum(fees)', currency = 'USD'", "8"),
     "own_rate_in_metric_twice": ("from = 'daily', value = 'sum(fees)'", None),
+    "own_rate_in_groups": ("from = 'no_currency', value = 'sum(x)', currency = 'USD'", "8"),
+    "own_rate_for_one_term": ("from = 'table.items', value = 'sum(fee * xr - fee)', currency = 'USD'", None),
+    "own_rate_for_one_term_of_view": ("from = 'half_converted', value = 'sum(x)', currency = 'USD'", None),
+    "own_rate_of_aggregate": ("from = 'table.items', value = 'sum(fee) * avg(xr)'", None),
     "by_weight": ("from = 'table.items', value = 'sum(fee * kg)'", "16"),
     "named_dollars": ("from = 'table.items', value = 'sum(usd_fee)', currency = 'USD'", "8"),
     "named_dollars_twice": ("from = 'table.items', value = 'sum(usd_fee)'", None),
@@ -136,7 +142,7 @@ key = ["id"]
 partition_by = "seller"
 time = "at"
 columns = { id = "int", seller = "int", currency = "text", shipping = "int", cents = "int", at = "date",
-    coupon = "text", lines = "text", share = "double", discount = "decimal(4,3)" }
+    coupon = "text", lines = "text", share = "double", discount = "decimal(4,3)", total_usd = "int" }
 
 [[table]]
 name = "items"
@@ -236,6 +242,10 @@ SOUNDNESS = [
     ("currency, shipping * (1 - share) as x from orders o", "sum(x)", None),
     ("currency, shipping * (1 - discount) as y from orders o", "sum(y)", None),
     ("currency, shipping, share from orders o", "sum(shipping * if(share > 0, 2, 1))", None),
+    ("currency, shipping, coupon from orders o", "sum(shipping * cast(coupon as double))", "may be converted already"),
+    ("currency, shipping, coupon from orders o", "sum(shipping * case coupon when 'a' then 2 end)", None),
+    ("currency, coalesce(total_usd, shipping) as y from orders o", "sum(y)", "may be converted already"),
+    ("currency, if(currency = 'USD', shipping, id) as y from orders o", "sum(y)", CONVERTED),
     ("currency, cents * minor_unit(coupon) as y from orders o", "sum(y)", CONVERTED),
     (
         "currency, y * minor_unit(currency) z from (select *, cents * minor_unit(currency) y from orders) o",
@@ -319,7 +329,9 @@ def check_soundness(server: Server, folder: Path) -> None:
 def check_figure(tile: Json) -> None:
     wanted = MEASURES[tile["measure"]][1]
     kinds = [doubt["kind"] for doubt in tile["quality"]["doubts"]]
-    expect(f"the doubts of {tile['measure']}", kinds, [] if wanted else ["ambiguous"])
+    # Its rows show, too, that it adds currencies.
+    found = ["currencies"] if "for_one_term" in tile["measure"] else []
+    expect(f"the doubts of {tile['measure']}", kinds, [] if wanted else [*found, "ambiguous"])
     if wanted:
         expect(tile["measure"], [it["value"] for it in tile["sets"]], [wanted])
 
@@ -369,6 +381,11 @@ def main() -> None:
         check_rows(server)
         expect("in SQL", float(server.exact("select measure(doubled) from measures_day", 0.1)[0][0]), 300)
         check_constants(server)
+        expect(
+            "own rates in SQL",
+            float(server.exact("select measure(own_rate_in_groups) from measures_day", 0.1)[0][0]),
+            8,
+        )
         quality = server.query("select measure(unsaid) from measures_day")["quality"]
         expect("an ambiguous one in SQL", [part["code"] for part in quality["unavailable"]], ["ambiguous-measure"])
 

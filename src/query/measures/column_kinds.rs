@@ -27,6 +27,8 @@ pub struct ColumnRisks {
     pub rows: ValueRows,
     /// The source's column with the currency may not be its own.
     pub has_foreign_currency: bool,
+    /// It has amounts of `[money]`, and not even a query can tell their currencies, as after a union without them.
+    pub has_lost_currency: bool,
     /// What its values show of their unit, whatever its name says. `Plain`: nothing.
     pub unit: ColumnKind,
     /// The source's columns that may be its exchange rate.
@@ -134,6 +136,8 @@ pub fn risks_of_view(plan: &RelationalPlan, kinds: &[ColumnKind], catalog: &Cata
     let risks = |own: usize| ColumnRisks {
         rows: rows.in_source(all[own]),
         has_foreign_currency: currency.is_some_and(|currency| currencies.of(all[own], &[currency]).is_empty()),
+        has_lost_currency: catalog.money().amounts.is_some()
+            && plan.facts.columns[all[own]].money.currency.is_some_and(|it| it.column().is_none()),
         unit: meanings.of(all[own]).unit,
         rates: (0..all.len()).filter(|place| meanings.is_rate_for(all[own], all[*place], false)).collect(),
         conversion: meanings.of(all[own]).conversion,
@@ -197,9 +201,15 @@ pub fn derived_kinds(plan: &RelationalPlan, guessed: &[ColumnKind], catalog: &Ca
         // A table's column stays what it is there. Without a list, any decimal is taken for money there, too.
         let is_as_in_table =
             plan.facts.columns[plan.result.columns[place]].origin.is_some() || catalog.money().amounts.is_none();
+        let is_computed_by_types = catalog.money().amounts.is_none()
+            && plan.facts.columns[plan.result.columns[place]].origin.is_none()
+            && !catalog.money().is_factor(schema.field(place).name());
         let is_minor = meanings.of(plan.result.columns[place]).unit == ColumnKind::MinorAmount;
         if is_minor && guessed[place] != ColumnKind::Unsummable {
             *kind = ColumnKind::MinorAmount;
+        } else if *kind == ColumnKind::LikelyAmount && guessed[place] == ColumnKind::Plain && is_computed_by_types {
+            // As `round(price)` is. 0.3.0 took it for no money, and so it may be.
+            *kind = ColumnKind::UnclearAmount;
         } else if is_named || is_as_in_table && matches!(kind, ColumnKind::Plain | ColumnKind::LikelyAmount) {
             *kind = guessed[place];
         }

@@ -234,8 +234,7 @@ impl<'a> Definer<'a> {
                 if differ && matches!(operator, Arithmetic::Add | Arithmetic::Subtract) {
                     return Err(format!("only one side of '{ast}' is money; [money] amounts says which columns are"));
                 }
-                let is_product = matches!(operator, Arithmetic::Multiply | Arithmetic::Divide);
-                let may_convert = is_product && (is_rate_for(&left, &right) || is_rate_for(&right, &left));
+                let may_convert = may_convert(&left, operator, &right);
                 let mut formula = left.binary(operator, right);
                 if may_convert {
                     let ambiguity = Some(Ambiguity::Converted(ast.to_string()));
@@ -366,7 +365,7 @@ impl<'a> Definer<'a> {
         let money = money.map(|it| it.money);
         let converts_itself =
             scope.config.currency.is_some() && amount.is_some_and(|it| source.conversion_of(it).is_whole());
-        let is_typical = money.is_none() && call.like() != Function::Sum;
+        let is_typical = call.like() != Function::Sum;
         let may_be_rate = is_typical && amount.is_some_and(|it| source.may_be_rate(it, self.catalog));
         let ambiguity = self.ambiguity(call, &inputs, money.as_ref(), source, scope);
         let is_whole = money.is_none() && matches!(of, DataType::Int64 | DataType::Decimal128(_, 0));
@@ -406,7 +405,9 @@ impl<'a> Definer<'a> {
         // Without currencies and units, the number is the same whatever it is.
         let has_units = money.is_some() && !self.catalog.money().minor_units.is_empty() && config.currency.is_none();
         let unclear = inputs.iter().find(|column| source.columns[**column] == ColumnKind::UnclearAmount);
-        let unclear = unclear.filter(|_| has_units || is_by_row);
+        let is_unsaid = money.is_none() && config.currency.is_none() && config.format != Some(MeasureFormat::Number);
+        let lost = inputs.iter().find(|column| is_unsaid && source.has_lost_currency(**column));
+        let unclear = unclear.filter(|_| has_units || is_by_row).or(lost);
         let repeats =
             matches!(call.like(), Function::Sum | Function::Avg) && source.repeats(argument, call.filter.as_ref());
         let misread = source.misread_amounts(inputs, is_by_row);
@@ -546,10 +547,14 @@ impl<'a> Definer<'a> {
     }
 }
 
-/// As in `sum(price) * avg(rate)`.
-fn is_rate_for(amount: &Formula, factor: &Formula) -> bool {
+/// As `sum(price) * avg(rate)` does. Without `[money] amounts` the rate counts as money, and a quotient of money is a share.
+fn may_convert(left: &Formula, operator: Arithmetic, right: &Formula) -> bool {
     let is_by_row = |part: &&Arc<Part>| matches!(part.money, Some(PartMoney::OfRow | PartMoney::Converted { .. }));
-    amount.parts().iter().any(is_by_row) && factor.parts().iter().any(|part| part.may_be_rate)
+    let is_rate = |part: &&Arc<Part>| part.may_be_rate && (part.money.is_none() || operator == Arithmetic::Multiply);
+    let is_rate_for =
+        |amount: &Formula, factor: &Formula| amount.parts().iter().any(is_by_row) && factor.parts().iter().any(is_rate);
+    matches!(operator, Arithmetic::Multiply | Arithmetic::Divide)
+        && (is_rate_for(left, right) || is_rate_for(right, left))
 }
 
 /// Does an aggregate's filter let only rows of this currency pass?

@@ -6,7 +6,7 @@ use holdfast_model::aggregate_call::function_name;
 use holdfast_model::expr::written_name;
 use sqlparser::ast::{BinaryOperator, Expr};
 
-use super::amounts::{calls_minor_unit, identifiers, is_condition, is_minor_unit};
+use super::amounts::{identifiers, is_condition, is_minor_unit};
 use crate::relational::trees::has_part;
 use crate::sql::rewrite::children;
 
@@ -33,23 +33,31 @@ impl OwnConversion {
     }
 
     pub fn of<C: Copy>(expr: &Expr, factors: &impl Factors<C>) -> Self {
-        use BinaryOperator::{Minus, Plus};
-        let is_rounding = |call| function_name(call).is_some_and(|name| written_name(&name) == "round");
-        let is_sum = match expr {
-            Expr::BinaryOp { op, .. } => matches!(op, Plus | Minus),
-            Expr::Function(call) => is_rounding(call),
-            _ => matches!(expr, Expr::Nested(_) | Expr::UnaryOp { .. } | Expr::Cast { .. }),
+        Self::of_part(expr, reads_currency(expr, factors), factors)
+    }
+
+    fn of_part<C: Copy>(part: &Expr, reads_currency: bool, factors: &impl Factors<C>) -> Self {
+        const WHOLE: OwnConversion = OwnConversion { may_be_converted: true, has_unconverted_term: false };
+        let terms = match choices(part) {
+            _ if converts(part, reads_currency, factors) => return WHOLE,
+            _ if is_minor_unit(part) => return Self { may_be_converted: false, has_unconverted_term: true },
+            _ if is_condition(part) => return Self::default(),
+            _ if matches!(part, Expr::Identifier(_)) => {
+                return factors.column(part).map(|column| factors.conversion(column)).unwrap_or_default();
+            }
+            results if !results.is_empty() => results,
+            _ => children(&mut part.clone()).into_iter().map(|it| it.clone()).collect(),
         };
-        if is_sum {
-            let mut expr = expr.clone();
-            return children(&mut expr).into_iter().map(|term| Self::of(term, factors)).fold(Self::default(), Self::or);
-        }
-        let inputs: Vec<_> = operands(expr, factors).into_iter().map(|column| factors.conversion(column)).collect();
-        if may_convert(expr, factors) || inputs.iter().any(|it| it.is_whole()) {
-            return Self { may_be_converted: true, has_unconverted_term: false };
-        }
-        let own = Self { may_be_converted: false, has_unconverted_term: calls_minor_unit(expr) };
-        inputs.into_iter().fold(own, Self::or)
+        let terms: Vec<_> = terms.iter().map(|term| Self::of_part(term, reads_currency, factors)).collect();
+        // A rate converts all of its product. Where a converted value is null, the row is mostly in that currency already.
+        let is_one_term = match part {
+            Expr::BinaryOp { op, .. } => matches!(op, BinaryOperator::Multiply | BinaryOperator::Divide),
+            Expr::Function(call) => {
+                function_name(call).is_some_and(|it| matches!(written_name(&it), "coalesce" | "ifnull"))
+            }
+            _ => false,
+        };
+        if is_one_term && terms.contains(&WHOLE) { WHOLE } else { terms.into_iter().fold(Self::default(), Self::or) }
     }
 }
 
@@ -71,12 +79,14 @@ pub trait Factors<C: Copy> {
 /// Does it multiply or divide by what may be an exchange rate, or by the minor unit of another currency than the row's? Or
 /// does it choose a factor or a column by the currency?
 pub fn may_convert<C: Copy>(expr: &Expr, factors: &impl Factors<C>) -> bool {
-    let has_currency = |names: Vec<Expr>| {
-        names.iter().filter_map(|name| factors.column(name)).any(|column| factors.is_currency(column))
-    };
-    let reads_currency = has_currency(identifiers(expr, is_minor_unit));
-    has_part(&mut expr.clone(), &mut |part| match &*part {
-        _ if is_minor_unit(part) => factors.has_currencies() && !has_currency(identifiers(part, |_| false)),
+    let reads_currency = reads_currency(expr, factors);
+    has_part(&mut expr.clone(), &mut |part| converts(part, reads_currency, factors))
+}
+
+/// The same for this operation alone. `reads_currency`: of the whole expression.
+fn converts<C: Copy>(part: &Expr, reads_currency: bool, factors: &impl Factors<C>) -> bool {
+    match part {
+        _ if is_minor_unit(part) => factors.has_currencies() && !has_currency(&identifiers(part, |_| false), factors),
         Expr::BinaryOp { left, op: op @ (BinaryOperator::Multiply | BinaryOperator::Divide), right } => {
             let others = operands(right, factors);
             let is_quotient = *op == BinaryOperator::Divide;
@@ -85,7 +95,15 @@ pub fn may_convert<C: Copy>(expr: &Expr, factors: &impl Factors<C>) -> bool {
             reads_currency || operands(left, factors).into_iter().any(|one| others.iter().any(|it| is_pair(one, *it)))
         }
         _ => reads_currency && chooses_among_columns(part),
-    })
+    }
+}
+
+fn reads_currency<C: Copy>(expr: &Expr, factors: &impl Factors<C>) -> bool {
+    has_currency(&identifiers(expr, is_minor_unit), factors)
+}
+
+fn has_currency<C: Copy>(names: &[Expr], factors: &impl Factors<C>) -> bool {
+    names.iter().filter_map(|name| factors.column(name)).any(|column| factors.is_currency(column))
 }
 
 /// As `case when … then total else base_total end` does.

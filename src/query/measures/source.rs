@@ -317,6 +317,10 @@ impl MeasureSource {
         self.columns[place] == ColumnKind::UnclearAmount || self.risks[place].conversion.may_be_converted
     }
 
+    pub(super) fn has_lost_currency(&self, place: usize) -> bool {
+        self.risks[place].has_lost_currency
+    }
+
     /// Is the column with the currency that of all these?
     pub(super) fn shows_currency_of(&self, columns: &[usize]) -> bool {
         self.currency_column().is_some()

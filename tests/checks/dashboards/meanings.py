@@ -57,6 +57,10 @@ MEASURES = {
     "own_rate_in_groups": ("from = 'no_currency', value = 'sum(x)', currency = 'USD'", "8"),
     "own_rate_for_one_term": ("from = 'table.items', value = 'sum(fee * xr - fee)', currency = 'USD'", None),
     "own_rate_for_one_term_of_view": ("from = 'half_converted', value = 'sum(x)', currency = 'USD'", None),
+    "own_rate_within_a_function": (
+        "from = 'table.items', value = 'sum(greatest(fee * xr - fee, 0))', currency = 'USD'",
+        None,
+    ),
     "own_rate_of_aggregate": ("from = 'table.items', value = 'sum(fee) * avg(xr)'", None),
     "by_weight": ("from = 'table.items', value = 'sum(fee * kg)'", "16"),
     "named_dollars": ("from = 'table.items', value = 'sum(usd_fee)', currency = 'USD'", "8"),
@@ -120,7 +124,11 @@ rates = "rates"
 
 [[dashboard]]
 name = "all"
-tiles = [{{ figures = {list(MEASURES)} }}, {{ rows = "items", columns = ["cents", "usd_fee"] }}]
+tiles = [{{ figures = {list(MEASURES)} }}]
+
+[[dashboard]]
+name = "latest"
+tiles = [{{ rows = "items", columns = ["cents", "usd_fee"] }}]
 
 [[dashboard]]
 name = "paired"
@@ -246,6 +254,7 @@ SOUNDNESS = [
     ("currency, shipping, coupon from orders o", "sum(shipping * case coupon when 'a' then 2 end)", None),
     ("currency, coalesce(total_usd, shipping) as y from orders o", "sum(y)", "may be converted already"),
     ("currency, if(currency = 'USD', shipping, id) as y from orders o", "sum(y)", CONVERTED),
+    ("id as y from orders o union all select seller, at, shipping from orders", "sum(y)", CONVERTED),
     ("currency, cents * minor_unit(coupon) as y from orders o", "sum(y)", CONVERTED),
     (
         "currency, y * minor_unit(currency) z from (select *, cents * minor_unit(currency) y from orders) o",
@@ -277,6 +286,18 @@ sql = "select seller, at, currency, quantity * 1.5 as bonus from items"
 bonus = { from = "v", value = "sum(bonus)" }
 sales = { from = "items", value = "sum(price)" }
 """
+WITHOUT_AMOUNTS = """
+[[view]]
+name = "v"
+owner = "seller"
+sql = "select seller, at, currency, round(discount) as x from orders"
+
+[measure]
+rounded = { from = "v", value = "sum(x)" }
+counted = { from = "v", value = "sum(x)", format = "number" }
+rated = { from = "orders", value = "sum(discount) * max(discount)" }
+share = { from = "orders", value = "sum(discount) / max(discount)" }
+"""
 COLLATED = """
 [query]
 collation = "utf8mb4_general_ci"
@@ -300,10 +321,10 @@ grouped = { from = "grouped", value = "sum(shipping)" }
 """
 
 
-def never_exact(server: Server, folder: Path, definitions: str) -> dict[str, str]:
+def never_exact(server: Server, folder: Path, definitions: str, shop: str = SHOP) -> dict[str, str]:
     """What `config check` says of each measure."""
     path = folder / "checked.toml"
-    path.write_text(SHOP + definitions)
+    path.write_text(shop + definitions)
     checked = server.run("config", "check", "--config", path)
     expect(checked.stderr, checked.returncode, 0)
     return dict(re.findall(r"measure '([\w.]+)' is never exact: (.*)", checked.stderr))
@@ -321,6 +342,8 @@ def check_soundness(server: Server, folder: Path) -> None:
     expect("of a metric", sorted(never_exact(server, folder, INHERITED)), ["m", "sold.dollars", "sold.shipping"])
     expect("keys that a collation makes equal", list(never_exact(server, folder, COLLATED)), ["any_case"])
     expect("a computed column that is no money", never_exact(server, folder, GUESSED), {})
+    by_types = never_exact(server, folder, WITHOUT_AMOUNTS, SHOP.partition("[money]")[0])
+    expect("where all decimals are money", list(by_types), ["rated", "rounded"])
     # 0.3.0 took it for money by its type, and so accepted this sum.
     added = never_exact(server, folder, GUESSED + 'both = { value = "sales + bonus" }')
     expect("definitions that need the guess", list(added), ["bonus"])
@@ -372,9 +395,9 @@ def main() -> None:
         send(server, "items", "id,seller,currency,cents,fee,xr,usd_fee,kg,at", *(f"{row},2,{day(2)}" for row in rows))
         send(server, "parcels", "id,seller,cents,at", f"1,1,700,{day(2)}")
         server.exact("select count(*) from converted, parcels", 0.1)
-        *figures, latest = document(server.request("GET", "/api/v1/dashboards/all?key=1"))["tiles"]
-        for tile in figures:
+        for tile in document(server.request("GET", "/api/v1/dashboards/all?key=1"))["tiles"]:
             check_figure(tile)
+        [latest] = document(server.request("GET", "/api/v1/dashboards/latest?key=1"))["tiles"]
         shown = {(row["currency"], float(row["cells"][0])) for row in latest["rows"]}
         expect("rows", shown, {("USD", 85), ("JPY", 5000), ("KWD", 5), ("USD", 0)})
         expect("dollars by their name", [it["format"] for it in latest["columns"]], ["money", "number"])

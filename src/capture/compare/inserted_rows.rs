@@ -8,7 +8,7 @@ use std::sync::Arc;
 use holdfast_model::table_history::RowTime;
 use serde::{Deserialize, Serialize};
 
-use super::time_ranges::TimeRanges;
+use super::time_ranges::RowTimeRanges;
 
 /// About 10 MiB.
 const MOST_LISTED: usize = 100_000;
@@ -38,7 +38,7 @@ pub struct InsertedRows {
     /// Shared, since what a source knows of a table is often copied.
     listed: Arc<BTreeMap<KeyAtTime, InsertedRow>>,
     /// Of the others: there was no room for them, or their age was unknown.
-    unlisted: TimeRanges,
+    unlisted: RowTimeRanges,
     /// The earliest time of an unlisted row that may have been changed since. Nothing shows what such a row was.
     oldest_lost: Option<RowTime>,
 }
@@ -47,7 +47,7 @@ pub struct InsertedRows {
 #[serde(default)]
 struct StoredInserts {
     listed: Vec<InsertedRow>,
-    unlisted: TimeRanges,
+    unlisted: RowTimeRanges,
     oldest_lost: Option<RowTime>,
 }
 

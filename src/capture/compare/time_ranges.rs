@@ -16,9 +16,9 @@ struct TimeRange {
 
 /// Sorted, and apart from each other.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TimeRanges(Vec<TimeRange>);
+pub struct RowTimeRanges(Vec<TimeRange>);
 
-impl TimeRanges {
+impl RowTimeRanges {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn i6_few_times_are_kept_exactly_and_many_lose_only_their_smallest_gaps() {
-        let mut ranges = TimeRanges::default();
+        let mut ranges = RowTimeRanges::default();
         ranges.add(&[-7, -9, -7]);
         assert_eq!([-10, -9, -8, -7, -6].map(|time| ranges.contains(Some(time))), [false, true, false, true, false]);
         let many: Vec<RowTime> = (1_000..2_000).map(|root| root * root).collect();

@@ -23,6 +23,7 @@ use super::collated::{chosen_for, ranks, sort_keys};
 use super::node::{CompareOperator, ExprNode, TypedExpr};
 use super::scalar::limited_texts;
 use super::time::DatePart;
+use super::time_ranges::TimeRanges;
 use super::zones::is_of_other_zone;
 use super::{EvaluationContext, EvaluationError, case_misses, convert, kernels, patterns, time};
 use crate::window::Calendar;
@@ -154,6 +155,9 @@ pub(super) fn evaluate_filter(
 ) -> Result<BooleanArray, EvaluationError> {
     if typed.data_type != DataType::Boolean {
         return Err(EvaluationError::Rows("a condition is bool".into()));
+    }
+    if let Some(passed) = TimeRanges::of(typed, context).and_then(|ranges| ranges.passed(rows)) {
+        return Ok(passed);
     }
     Ok(true_only(evaluate(typed, rows, context)?.into_bools(rows.num_rows())?))
 }

@@ -33,6 +33,7 @@ mod shown;
 mod time;
 mod time_format;
 mod time_parsing;
+mod time_ranges;
 mod time_span;
 mod tokenizer;
 mod types;

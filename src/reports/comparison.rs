@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use arrow::array::RecordBatch;
+use arrow::array::{Array, AsArray, Int64Array, RecordBatch};
+use arrow::datatypes::Int64Type;
 
 use crate::period::{AFTER, BEFORE, Period, WHOLE};
 use crate::request::MeasureRequest;
-use crate::values::{amount, text_of, whole_number};
+use crate::values::{AmountReader, text_of};
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
 use holdfast_query::sql::builder::{SqlExpr, SqlFrom, SqlSelect, column, count_rows, number};
@@ -84,21 +85,24 @@ pub fn read(
     place: usize,
     period: &Period,
 ) -> Result<Vec<CurrencyGroups>, QueryError> {
-    let mut sets = BTreeMap::<_, Vec<_>>::new();
-    let rows_at = [BEFORE, AFTER, WHOLE].map(|span| rows_column(span, period));
-    let value_at = [BEFORE, AFTER, WHOLE].map(|span| value_column(place, span, period));
-    for row in 0..rows.num_rows() {
-        let is_positive = |column: usize| whole_number(rows.column(column), row).is_some_and(|count| count > 0);
-        let lacks_rate = value_at.map(|column| is_positive(column + 1));
-        let value = |span: usize| amount(rows.column(value_at[span]), row).map(|it| it.filter(|_| !lacks_rate[span]));
+    let spans = [BEFORE, AFTER, WHOLE];
+    let counts = |column: usize| rows.column(column).as_primitive_opt::<Int64Type>();
+    let row_counts = spans.map(|span| counts(rows_column(span, period)));
+    let lacking_rates = spans.map(|span| counts(value_column(place, span, period) + 1));
+    let amounts = spans.map(|span| AmountReader::new(rows.column(value_column(place, span, period))));
+    let compared = |row: usize| {
+        let is_positive = |counts: Option<&Int64Array>| counts.is_some_and(|it| it.is_valid(row) && it.value(row) > 0);
+        let lacks_rate = lacking_rates.map(is_positive);
+        let value = |span: usize| amounts[span].at(row).map(|it| it.filter(|_| !lacks_rate[span]));
         let values = [value(BEFORE)?, value(AFTER)?, value(WHOLE)?];
-        let compared = Compared { row, has_rows: rows_at.map(is_positive), values, lacks_rate };
-        let currency = if measure.apart_by().is_some() {
-            text_of(rows.column(CURRENCY_COLUMN), row)
-        } else {
-            measure.sole_currency()
-        };
-        sets.entry(currency).or_default().push(compared);
+        Ok::<_, QueryError>(Compared { row, has_rows: row_counts.map(is_positive), values, lacks_rate })
+    };
+    if measure.apart_by().is_none() {
+        return Ok(vec![(measure.sole_currency(), (0..rows.num_rows()).map(compared).collect::<Result<_, _>>()?)]);
+    }
+    let mut sets = BTreeMap::<_, Vec<_>>::new();
+    for row in 0..rows.num_rows() {
+        sets.entry(text_of(rows.column(CURRENCY_COLUMN), row)).or_default().push(compared(row)?);
     }
     if sets.is_empty() {
         sets.insert(measure.sole_currency(), Vec::new());

@@ -30,6 +30,9 @@ use crate::tile_quality::TileQuality;
 use crate::tiles::{self, TileMaker};
 use crate::why;
 
+/// A tile that lists so few groups takes no more memory than its answer.
+const SHORT_LIST: usize = 100;
+
 /// Hears of a dashboard's parts as they are ready.
 pub trait DashboardListener {
     /// All its tiles are pending.
@@ -127,7 +130,8 @@ impl ReportRun<'_> {
         let language = self.language.to_owned();
         let timezone = self.timezone().to_owned();
         let most_rows = self.service.settings().rows_limit;
-        let made = self.compute(bytes * TABLE_FACTOR, move || {
+        let is_short_list = matches!(kind, TileKind::Groups { limit, .. } if limit <= SHORT_LIST);
+        let made = self.compute(bytes * if is_short_list { 1 } else { TABLE_FACTOR }, move || {
             let AnsweredTile { scoped, places, answers, queries } = answered;
             let maker =
                 TileMaker { catalog: &catalog, language: &language, timezone: &timezone, queries: &queries, most_rows };

@@ -9,7 +9,7 @@ use holdfast_model::collation::Collation;
 use holdfast_query::QueryError;
 use holdfast_query::measures::Measure;
 
-use crate::comparison::{self, CURRENCY_COLUMN, CurrencyGroups};
+use crate::comparison::{self, CURRENCY_COLUMN, Compared};
 use crate::period::{AFTER, BEFORE, Period, WHOLE};
 use crate::queries::TileAnswer;
 use crate::request::MeasureRequest;
@@ -75,11 +75,15 @@ impl Figures {
     pub fn read(own: &MeasureRows, collation: Collation) -> Result<Self, QueryError> {
         let MeasureRows { request, answer, place } = own;
         let sets = comparison::read(&answer.rows, &request.measures[*place], *place, &request.scope.period)?;
-        Self::of_sets(own, &sets, collation)
+        Self::of_groups(own, sets.iter().flat_map(|(_, groups)| groups), collation)
     }
 
-    /// `sets`: as `comparison::read` gives them.
-    pub fn of_sets(own: &MeasureRows, sets: &[CurrencyGroups], collation: Collation) -> Result<Self, QueryError> {
+    /// `groups`: some of those that `comparison::read` gives.
+    pub fn of_groups<'a>(
+        own: &MeasureRows,
+        groups: impl Iterator<Item = &'a Compared>,
+        collation: Collation,
+    ) -> Result<Self, QueryError> {
         let MeasureRows { request, answer: TileAnswer { rows, quality, .. }, place } = own;
         let period = &request.scope.period;
         let measure = &request.measures[*place];
@@ -99,7 +103,6 @@ impl Figures {
         let first_key = comparison::key_column(request.measures.len(), period);
         let spans = if request.is_by_window { &[BEFORE, AFTER][..] } else { &[BEFORE, AFTER, WHOLE] };
         let mut found = BTreeMap::<_, BTreeMap<_, _>>::new();
-        let groups = sets.iter().flat_map(|(_, groups)| groups);
         for group in groups.filter(|group| spans.iter().any(|span| group.has_rows[*span])) {
             let slots = found.entry(key_of(own, group.row, collation)).or_default();
             let window = request.is_by_window.then(|| whole_number(rows.column(first_key), group.row)).flatten();

@@ -5,8 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::collation::Collation;
 use holdfast_query::{QueryError, text};
 
 use crate::comparison::{self, Compared};
@@ -166,17 +167,29 @@ impl TileMaker<'_> {
         let measure = &request.measures[0];
         let period = &request.scope.period;
         let rows = &answer.rows;
-        let by_currency = comparison::read(rows, measure, 0, period)?;
-        let figures = Figures::of_sets(own, &by_currency, self.catalog.collation())?;
-        quality.merge(&figures.quality);
         let keys = rows.column(comparison::key_column(1, period));
+        let is_linear = measure.formula.is_linear();
+        let is_ranked = |it: &Compared| it.has_rows[WHOLE] && (it.values[WHOLE] != Some(0) || !is_linear);
+        let mut by_currency = comparison::read(rows, measure, 0, period)?;
+        for (_, groups) in &mut by_currency {
+            put_largest_first(groups, limit, is_ranked, keys);
+        }
+        // A merchant may have thousands of groups, of which a tile shows ten. Any may have a doubt, or a twin by its collation.
+        let may_have_twins = self.catalog.collation() != Collation::Bytes
+            || rows.schema_ref().fields().iter().any(|field| Collation::of_field(field).is_some());
+        let needed = by_currency.iter().flat_map(|(_, groups)| {
+            let is_needed =
+                move |place: usize| place < limit || may_have_twins || groups[place].lacks_rate.contains(&true);
+            (0..groups.len()).filter(move |place| is_needed(*place)).map(|place| &groups[place])
+        });
+        let figures = Figures::of_groups(own, needed, self.catalog.collation())?;
+        quality.merge(&figures.quality);
         let mut sets = Vec::new();
         for (currency, mut groups) in by_currency {
             let any_row = groups.first().filter(|_| answer.has_only_top_groups);
             let all = any_row.map(|group| top_groups::read(rows, group.row)).transpose()?;
             all.iter().for_each(|all| quality.add_lacking_rates(all.lacks_rate, period));
-            groups.retain(|it| it.has_rows[WHOLE] && (it.values[WHOLE] != Some(0) || !measure.formula.is_linear()));
-            groups.sort_by_cached_key(|it| (Reverse(it.values[WHOLE]), text_of(keys, it.row)));
+            groups.retain(is_ranked);
             let (listed, others) = groups.split_at(limit.min(groups.len()));
             let sum = |groups: &[Compared]| {
                 let values = groups.iter().map(|it| it.values[WHOLE]).collect::<Option<Vec<_>>>();
@@ -219,6 +232,15 @@ impl TileMaker<'_> {
             cohorts: months.iter().enumerate().map(cohort).skip_while(|it| it.size == "0").collect(),
         }
     }
+}
+
+/// Only the first `limit` are in order afterwards. Those that are not ranked come last. Equal values go by their `keys`.
+fn put_largest_first(groups: &mut [Compared], limit: usize, is_ranked: impl Fn(&Compared) -> bool, keys: &ArrayRef) {
+    let rank = |it: &Compared| Reverse((is_ranked(it), it.values[WHOLE]));
+    groups.sort_unstable_by_key(rank);
+    let Some(last) = groups[..limit.min(groups.len())].last().map(rank) else { return };
+    let contenders = groups.partition_point(|it| rank(it) <= last);
+    groups[..contenders].sort_by_cached_key(|it| (rank(it), text_of(keys, it.row)));
 }
 
 fn figure_set(figures: &Figures, key: &GroupKey) -> FigureSet {

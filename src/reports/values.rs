@@ -11,18 +11,37 @@ use crate::causes::SCALE;
 use holdfast_query::QueryError;
 use holdfast_query::text::{self, AnswerColumn};
 
-/// With `SCALE` digits after the point, rounded half away from zero.
+/// Gives a column's values with `SCALE` digits after the point, rounded half away from zero.
+pub struct AmountReader<'a> {
+    values: AnswerColumn<'a>,
+    /// Ten to the power of the digits that it has too many, or too few.
+    power: i128,
+    has_surplus: bool,
+}
+
+impl<'a> AmountReader<'a> {
+    pub fn new(column: &'a ArrayRef) -> Self {
+        let values = AnswerColumn::new(column);
+        let scale = if let AnswerColumn::Decimal(_, scale) = values { scale } else { 0 };
+        Self { values, power: 10i128.pow(scale.abs_diff(SCALE)), has_surplus: scale > SCALE }
+    }
+
+    pub fn at(&self, row: usize) -> Result<Option<i128>, QueryError> {
+        let value = match &self.values {
+            values if values.is_null(row) => return Ok(None),
+            AnswerColumn::Int(values) => i128::from(values.value(row)),
+            AnswerColumn::Decimal(values, _) => values.value(row),
+            _ => return Err(QueryError::Value("a measure must be an int or a decimal".into())),
+        };
+        if self.has_surplus {
+            return Ok(Some(value / self.power + value % self.power / (self.power / 2)));
+        }
+        value.checked_mul(self.power).map(Some).ok_or_else(too_large)
+    }
+}
+
 pub fn amount(column: &ArrayRef, row: usize) -> Result<Option<i128>, QueryError> {
-    let (value, scale) = match AnswerColumn::new(column) {
-        column if column.is_null(row) => return Ok(None),
-        AnswerColumn::Int(values) => (i128::from(values.value(row)), 0),
-        AnswerColumn::Decimal(values, scale) => (values.value(row), scale),
-        _ => return Err(QueryError::Value("a measure must be an int or a decimal".into())),
-    };
-    let Some(surplus) = scale.checked_sub(SCALE).map(|digits| 10i128.pow(digits)) else {
-        return value.checked_mul(10i128.pow(SCALE - scale)).map(Some).ok_or_else(too_large);
-    };
-    Ok(Some(value / surplus + value % surplus / ((surplus + 1) / 2)))
+    AmountReader::new(column).at(row)
 }
 
 pub fn too_large() -> QueryError {

@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, Int64Array};
 use arrow::datatypes::Schema;
 use holdfast_model::expr::{EvaluationContext, Expr, NameScope};
 use holdfast_model::window::Calendar;
@@ -101,6 +101,9 @@ impl Formula {
 
     /// Its one value where there are no rows, as a query computes it. `None`: it has none.
     pub fn without_rows(&self) -> Option<ArrayRef> {
+        if let Self::Part(part) = self {
+            return part.function.is_zero_without_rows().then(|| Arc::new(Int64Array::from_value(0, 1)) as ArrayRef);
+        }
         let zero = |part: &Arc<Part>| part.function.is_zero_without_rows().then(|| Self::Number("0".into())).ok_or(());
         let constant = self.with_terms(&zero).ok()?.expression(&|_| null());
         let no_columns = Schema::empty();

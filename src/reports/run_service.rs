@@ -15,6 +15,7 @@ use holdfast_query::admission::ClientId;
 use holdfast_query::measures::source::MeasureSource;
 use holdfast_query::measures::{Measure, Measures};
 use holdfast_query::quality::Quality;
+use holdfast_query::read::document_reads_service::DocumentReads;
 use holdfast_query::relational::budget::allow;
 use holdfast_query::serve::offload_service::on_thread;
 use holdfast_query::serve::query_service::{QueryRequest, QueryService};
@@ -52,6 +53,7 @@ pub struct ReportRun<'a> {
     built: Arc<BuiltRequests>,
     deadline: Instant,
     reads: RefCell<Reads>,
+    document: DocumentReads,
     turns: Semaphore,
 }
 
@@ -74,6 +76,7 @@ impl<'a> ReportRun<'a> {
             built: definitions_service::built_requests(plans),
             deadline: service.deadline(),
             reads: RefCell::default(),
+            document: DocumentReads::default(),
             turns: Semaphore::new(QUERIES_AT_ONCE),
         }
     }
@@ -121,7 +124,7 @@ impl<'a> ReportRun<'a> {
     /// It gives up the client's turn, which the next query needs.
     async fn ask(&self, built: &Arc<BuiltQuery>, caller: &Arc<Caller>) -> Result<(RecordBatch, Quality), QueryError> {
         let _turn = self.turns.acquire().await;
-        let request = QueryRequest::of_built(built, self.client);
+        let request = QueryRequest::of_built(built, &self.document, self.client);
         let result = self.service.answer_by(request, caller, self.deadline).await;
         match &result {
             Ok(result) => self.reads.borrow_mut().extend(&result.reads),

@@ -220,7 +220,8 @@ impl Accumulator {
         let State::CountDistinct { counts, distinct } = &mut self.state else { unreachable!("it is a distinct count") };
         let present = grouped_rows.filtered(Some(argument), None);
         let GroupedRows { selected, group_ids, .. } = present.as_ref().map_or(grouped_rows, OwnedGroupedRows::as_rows);
-        let ids = shared.of_rows(&sort_keys(argument, self.collation)?, selected);
+        let keys = sort_keys(argument, self.collation)?;
+        let ids = shared.of_rows(&keys, selected);
         distinct.count_ids(group_ids, ids, selected, counts);
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! The values that each group has seen, for `count(distinct …)`. Pure.
 //!
 //! Invariant: a value is new to a group exactly once. Only the values of rows that some aggregate counts are kept.
+//! A scan may have numbered the values already. Then all blocks have them as `UInt32`, which no column of a table is.
 
-use arrow::array::Array;
-use arrow::datatypes::DataType;
+use arrow::array::{Array, AsArray};
+use arrow::datatypes::{DataType, UInt32Type};
 use hashbrown::HashSet;
 
 use super::dense_ids::NO_ID;
@@ -62,7 +63,13 @@ impl Distinct {
 
     /// Calls `new` with the group and the row of each value that is new to its group. `groups` has one entry for each selected row.
     pub fn add(&mut self, groups: &[u32], array: &dyn Array, selected: &Selection, mut new: impl FnMut(u32, usize)) {
-        self.column.value_ids(array, selected, &mut self.scratch);
+        match array.as_primitive_opt::<UInt32Type>() {
+            Some(numbers) => {
+                self.scratch.clear();
+                selected.for_each(|_, row| self.scratch.push(numbers.value(row)));
+            }
+            None => self.column.value_ids(array, selected, &mut self.scratch),
+        }
         selected.for_each(|place, row| {
             if self.seen.insert(groups[place], self.scratch[place]) {
                 new(groups[place], row);
@@ -72,9 +79,10 @@ impl Distinct {
 
     /// In place of `add`, for all blocks. `ids`: one for each row of the block.
     pub fn count_ids(&mut self, groups: &[u32], ids: &[u32], selected: &Selection, counts: &mut [i64]) {
-        selected.for_each(|place, row| {
-            counts[groups[place] as usize] += i64::from(self.seen.insert(groups[place], ids[row]));
-        });
+        selected.for_each(
+            #[inline(always)]
+            |place, row| counts[groups[place] as usize] += i64::from(self.seen.insert(groups[place], ids[row])),
+        );
     }
 }
 
@@ -92,7 +100,10 @@ impl SharedIds {
     }
 
     /// One for each row of the block. Only those of the selected rows are known.
-    pub fn of_rows(&mut self, values: &dyn Array, selected: &Selection) -> &[u32] {
+    pub fn of_rows<'a>(&'a mut self, values: &'a dyn Array, selected: &Selection) -> &'a [u32] {
+        if let Some(numbers) = values.as_primitive_opt::<UInt32Type>() {
+            return numbers.values();
+        }
         self.of_rows.resize(values.len(), NO_ID);
         let mut unknown = selected.clone();
         unknown.refine(|row| self.of_rows[row] == NO_ID);

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Int64Type, TimeUnit, TimestampMicrosecondType};
 use holdfast_model::expr::{ColumnComparison, CompareOperator, EvaluationContext, Expr};
 
 use super::block::Block;
+use super::row_blocks::with_types_of;
 use super::selection::Selection;
 use crate::QueryError;
 use crate::sql::plan::QueryPlan;
@@ -40,7 +41,7 @@ impl<'a> PassingRows<'a> {
         let columns: Vec<ArrayRef> =
             plan.read_columns.iter().map(|column| self.block.rows.column(*column).clone()).collect();
         let options = RecordBatchOptions::new().with_row_count(Some(self.block.rows.num_rows()));
-        let rows = RecordBatch::try_new_with_options(plan.read_schema.clone(), columns, &options)?;
+        let rows = RecordBatch::try_new_with_options(with_types_of(&plan.read_schema, &columns), columns, &options)?;
         match &self.selected {
             Selection::All(_) => Ok(rows),
             Selection::Rows(numbers) if rows.num_columns() > 0 => {
@@ -67,6 +68,7 @@ fn refine(
         return Ok(());
     }
     match (condition.evaluate_filter(&block.rows, context), &selected) {
+        (Ok(passed), _) if passed.true_count() == passed.len() => {}
         (Ok(passed), _) => {
             let (passed, _) = passed.into_parts();
             selected.refine(|row| passed.value(row));

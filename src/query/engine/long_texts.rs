@@ -17,6 +17,8 @@ pub struct LongTexts {
     characters: Vec<u8>,
     /// Of each text in `characters`.
     ends: Vec<usize>,
+    /// The one that was asked for last. An order's lines lie side by side, and have its id and its buyer.
+    last: Option<u32>,
 }
 
 /// With its hash, so that the table grows without reading the texts.
@@ -37,12 +39,26 @@ impl LongTexts {
         self.characters.len() + self.ends.len() * TEXT_BYTES
     }
 
+    pub fn characters(&self) -> usize {
+        self.characters.len()
+    }
+
+    /// What they take now.
+    pub fn held_bytes(&self) -> usize {
+        self.characters.capacity() + self.ends.capacity() * size_of::<usize>() + self.entries.allocation_size()
+    }
+
     pub fn text(&self, number: u32) -> &[u8] {
         let start = number.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
         &self.characters[start..self.ends[number as usize]]
     }
 
     pub fn number_of(&mut self, text: &[u8]) -> u32 {
+        let number = self.last.filter(|last| self.text(*last) == text).unwrap_or_else(|| self.look_up(text));
+        *self.last.insert(number)
+    }
+
+    fn look_up(&mut self, text: &[u8]) -> u32 {
         let hash = self.hasher.hash_one(text) as u32;
         if let Some(known) = self.entries.find(widened(hash), |it| it.hash == hash && self.text(it.number) == text) {
             return known.number;

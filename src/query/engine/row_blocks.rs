@@ -8,7 +8,9 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, NullArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use holdfast_model::aggregate_call::Function;
 use holdfast_model::collation::Collation;
+use holdfast_model::expr::Expr;
 
 use super::block::Block;
 use super::order::{Slice, SortOrder, sorted_rows};
@@ -70,8 +72,41 @@ impl RowBlocks {
         for (column, values) in self.columns.iter().zip(rows.columns()) {
             columns[*column] = values.clone();
         }
-        Ok(RecordBatch::try_new(self.schema.clone(), columns)?.into())
+        Ok(RecordBatch::try_new(with_types_of(&self.schema, &columns), columns)?.into())
     }
+}
+
+/// The columns whose values matter only to distinct counts by bytes. Numbers that are equal where they are equal do as well.
+pub fn only_counted(plan: &QueryPlan) -> BTreeSet<usize> {
+    let mut counted = BTreeSet::new();
+    let mut others: BTreeSet<usize> = plan.day_filter.iter().chain(&plan.filter).flat_map(Expr::columns).collect();
+    if let Some(grouping) = &plan.grouping {
+        let of_table = |expr: &Expr| Vec::from_iter(expr.columns().into_iter().map(|read| plan.read_columns[read]));
+        others.extend(grouping.keys.iter().flat_map(of_table));
+        for call in &grouping.aggregates {
+            let is_plain = call.function == Function::CountDistinct && call.collation.is_bytes();
+            match call.argument.as_ref().and_then(Expr::as_column).filter(|_| is_plain) {
+                Some(read) => drop(counted.insert(plan.read_columns[read])),
+                None => others.extend(call.argument.iter().flat_map(of_table)),
+            }
+            others.extend(call.filter.iter().flat_map(of_table));
+            others.extend(call.currency.and_then(|it| it.column()).map(|read| plan.read_columns[read]));
+        }
+    }
+    &counted - &others
+}
+
+/// The same, unless some of the columns have come as numbers.
+pub(super) fn with_types_of(schema: &SchemaRef, columns: &[ArrayRef]) -> SchemaRef {
+    let is_numbered = |column: &ArrayRef| *column.data_type() == DataType::UInt32;
+    if !columns.iter().any(is_numbered) {
+        return schema.clone();
+    }
+    let fields = schema.fields().iter().zip(columns).map(|(field, column)| match is_numbered(column) {
+        true => Arc::new(Field::new(field.name(), DataType::UInt32, true)),
+        false => field.clone(),
+    });
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
 pub(super) fn sorted_by(

@@ -255,6 +255,7 @@ impl Copier {
             after: None,
             until,
             used_as: ScanUse::Whole,
+            counted: &[],
             read_bytes: AtomicUsize::new(0),
         };
         let ask = |at: u16| self.ask((&copy.of, &asked), PartitionId(at), &copy.partitions[usize::from(at)]);

@@ -22,6 +22,7 @@ const ANY: ReadRequirement = ReadRequirement {
     shows: None,
     since: 0,
     is_broad: false,
+    needs_cold: false,
     accepts_old_cold: false,
     columns: Columns::ALL,
 };
@@ -44,6 +45,7 @@ fn reader(world: &World, local_max_age_ms: u64) -> BlockReader {
         single_flight: SingleFlight::default(),
         cache_failed: AtomicBool::new(false),
         cold_failed: AtomicBool::new(false),
+        cold_needs: Mutex::default(),
         clock: world.clock.clone(),
         settings,
     }

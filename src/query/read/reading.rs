@@ -24,14 +24,14 @@ use crate::quality::{Caveat, ColdTrouble, PartitionEvidence, ServedBy};
 use crate::settings::Settings;
 
 /// The blocks of one partition, and what is known of their quality.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct PartitionRead {
     pub key: ReadKey,
     pub evidence: PartitionEvidence,
     pub blocks: ReadBlocks,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum ReadBlocks {
     /// Decoded earlier, for another query.
     Recent(Arc<RecentRead>),
@@ -57,6 +57,11 @@ impl PartitionRead {
             }
             ReadBlocks::Stored { blocks, .. } => blocks.len(),
         }
+    }
+
+    /// Cold's rows come decoded.
+    pub fn encoded_bytes(&self) -> usize {
+        if let ReadBlocks::Cold { newer, .. } = &self.blocks { bytes_of(newer) } else { self.stored_bytes() }
     }
 
     pub fn stored_bytes(&self) -> usize {
@@ -93,6 +98,8 @@ pub struct ReadRequirement {
     pub since: Epoch,
     /// So many blocks are asked for that cold is faster than the other tiers.
     pub is_broad: bool,
+    /// The cache and hot hardly have all of the days.
+    pub needs_cold: bool,
     /// Cold's own record suffices, however old: the other tiers have more to read than a query may.
     pub accepts_old_cold: bool,
     /// What the query needs of cold's rows.
@@ -103,7 +110,8 @@ impl ReadRequirement {
     /// The origins, in the order in which they are asked.
     fn origins(&self) -> VecDeque<BlockOrigin> {
         use BlockOrigin::{Cache, Cold, Hot, State};
-        let order = if self.is_broad { [Cold, Cache, Hot, State] } else { [Cache, Hot, Cold, State] };
+        let order =
+            if self.is_broad || self.needs_cold { [Cold, Cache, Hot, State] } else { [Cache, Hot, Cold, State] };
         order.into_iter().filter(|origin| *origin != Cache || !self.skip_cache).collect()
     }
 
@@ -174,7 +182,7 @@ impl PartitionReading {
             from_hot: ReadResult::Absent,
             from_cold: None,
             from_state: ReadResult::Absent,
-            needs_cold: false,
+            needs_cold: requirement.needs_cold,
             is_worth_repeating: false,
         }
     }
@@ -309,8 +317,8 @@ impl PartitionReading {
 
     fn prefer_cold_if_omitted(&mut self, record: &Record) {
         let first_written = OmittedDays::split_off(record).map(|(omitted, _)| omitted.first_written(self.key.table));
-        self.needs_cold = first_written.is_some_and(|first| *self.key.days.start() < first);
-        if self.needs_cold {
+        if first_written.is_some_and(|first| *self.key.days.start() < first) {
+            self.needs_cold = true;
             self.rest.make_contiguous().sort_by_key(|origin| *origin != BlockOrigin::Cold);
         }
     }

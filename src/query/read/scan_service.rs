@@ -47,6 +47,8 @@ pub struct AskedRows<'a> {
     pub after: Option<&'a IngestToken>,
     pub until: Instant,
     pub used_as: ScanUse,
+    /// As for `ScanRequest::counting`. Each partition has numbers of its own.
+    pub counted: &'a [usize],
     /// What the query holds of its scans. Above the limit it fails, before memory does.
     pub read_bytes: AtomicUsize,
 }
@@ -103,8 +105,8 @@ impl BlockReader {
         columns: &[usize],
     ) -> Result<(PartitionEvidence, Vec<RecordBatch>), QueryError> {
         let (partition, first_day) = (key.partition, asked.first_day.unwrap_or(Day::MIN));
-        let request =
-            Arc::new(ScanRequest::new((asked.table, columns, asked.used_as), key, first_day, asked.catalog.calendar()));
+        let request = ScanRequest::new((asked.table, columns, asked.used_as), key, first_day, asked.catalog.calendar());
+        let request = Arc::new(request.counting(asked.table, asked.counted));
         let pin = lock(&moment.pins).entry(partition).or_default().clone();
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {

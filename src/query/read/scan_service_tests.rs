@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use arrow::array::{
-    ArrayRef, AsArray, Date32Array, Decimal128Array, Int64Array, StringArray, TimestampMicrosecondArray, UInt32Array,
+    Array, ArrayRef, AsArray, Date32Array, Decimal128Array, Int64Array, StringArray, TimestampMicrosecondArray,
+    UInt32Array,
 };
 use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::datatypes::{DataType, Int64Type};
@@ -24,7 +25,7 @@ use holdfast_tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
-use crate::fixture::{HOUR_US, NOW_MS, World, catalog_of, record};
+use crate::fixture::{HOUR_US, NOW_MS, PARTITIONS, World, catalog_of, record, request};
 use crate::settings::Settings;
 
 const HOME: PartitionId = PartitionId(0);
@@ -140,7 +141,16 @@ impl Stage {
 
     fn asked(&self) -> AskedRows<'_> {
         let (catalog, table, until) = (&self.catalog, &self.table, instant() + Duration::from_secs(60));
-        AskedRows { catalog, table, first_day: None, after: None, until, used_as: ScanUse::Whole, read_bytes: 0.into() }
+        AskedRows {
+            catalog,
+            table,
+            first_day: None,
+            after: None,
+            until,
+            used_as: ScanUse::Whole,
+            counted: &[],
+            read_bytes: 0.into(),
+        }
     }
 
     fn key(&self, keys: Option<Vec<Key>>) -> ReadKey {
@@ -264,6 +274,67 @@ async fn a_scan_equals_a_plain_read_in_random_histories_with_any_cache() {
         }
     }
     assert!(compared > 10_000, "{compared}");
+}
+
+#[actix_web::test]
+async fn a_merchants_texts_are_equal_exactly_if_their_numbers_are_in_random_histories_with_any_cache() {
+    const NOTE: usize = 4;
+    let mut numbered = 0;
+    for seed in 0..24 {
+        let stage = Stage::new(PLAIN, |settings| settings.rows_memory = ByteSize([0, 6_000, 1 << 20][seed % 3]));
+        let (mut dice, mut history) = (Dice(seed as u64), Vec::new());
+        for step in 0..16 {
+            let new = (0..=dice.below(10)).map(|_| dice.sale(&history, step / 3));
+            let sales: Vec<_> = new.map(|it| Sale { shop: it.shop.rem_euclid(2), ..it }).collect();
+            history.extend(sales.clone());
+            stage.add(sales);
+            match dice.below(8) {
+                0 => stage.merge().await,
+                1..=4 => stage.flush().await,
+                _ => {}
+            }
+            let key =
+                ReadKey { days: dice.below(4) as Day..=9, ..stage.key(Some(vec![Key::int(dice.below(2) as i64)])) };
+            let notes = async |counted| {
+                let asked = AskedRows { counted, used_as: ScanUse::Stream, ..stage.asked() };
+                let scanned = stage.reader().scan_rows(&asked, &RowsMoment::default(), key.clone(), &[NOTE]).await;
+                let batches = scanned.expect("rows").1;
+                Vec::from_iter(batches.iter().flat_map(|it| (0..it.num_rows()).map(|row| it.column(0).slice(row, 1))))
+            };
+            let texts = notes(&[]).await;
+            let numbers = notes(&[NOTE]).await;
+            let first_equal = |all: &[ArrayRef]| {
+                let first = |one: &ArrayRef| all.iter().position(|other| one.is_valid(0) && other == one);
+                Vec::from_iter(all.iter().map(first))
+            };
+            assert_eq!(first_equal(&numbers), first_equal(&texts), "seed {seed}, step {step}");
+            numbered += numbers.iter().filter(|it| *it.data_type() == DataType::UInt32).count();
+            assert!(stage.reader().rows.bytes() <= stage.reader().settings.rows_memory.bytes());
+        }
+    }
+    assert!(numbered > 1_000, "{numbered}");
+}
+
+#[actix_web::test]
+async fn a_distinct_count_over_numbered_texts_is_that_over_the_texts_also_where_they_are_used_otherwise() {
+    let stage = Stage::new(PLAIN, |_| {});
+    let shop = (0..).find(|shop| Key::int(*shop).partition(PARTITIONS) == HOME).expect("some shop is at home");
+    let notes = [Some("a"), Some("A"), Some("b"), None, Some("c")];
+    for file in 0..3 {
+        stage.add((0..20).map(|id| Sale { shop, note: notes[(id + file) as usize % (3 + file as usize)], ..sale(id) }));
+        stage.flush().await;
+    }
+    for (items, rest, expected) in [
+        ("count(distinct note)", "", vec!["4"]),
+        ("count(distinct note), count(distinct note) filter (where id = 0)", "", vec!["4,3"]),
+        ("id, count(distinct note)", "and id < 2 group by 1", vec!["0,3", "1,2"]),
+        ("count(distinct note), max(note)", "", vec!["4,c"]),
+        ("count(distinct note)", "and note <> 'a'", vec!["3"]),
+        ("count(distinct note collate utf8mb4_general_ci)", "", vec!["3"]),
+    ] {
+        let sql = format!("select {items} from sales where shop = {shop} {rest}");
+        assert_eq!(lines(&[stage.world.service.answer(request(&sql)).await.expect(&sql).rows]), expected, "{sql}");
+    }
 }
 
 #[actix_web::test]

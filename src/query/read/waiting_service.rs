@@ -28,6 +28,14 @@ use crate::quality::Quality;
 /// Rows are usually counted within a few milliseconds; after a loss of their owner it takes a second.
 const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };
 
+#[derive(Debug, Clone, Copy)]
+pub struct ReadPatience {
+    /// For any answer at all.
+    pub until: Instant,
+    /// Till then a busy owner is no reason for cold's older answer.
+    pub busy_until: Instant,
+}
+
 /// The owner has taken the request's rows, but they may be among those that wait for a file.
 pub fn rows_that_wait(token: &IngestToken, quality: &Quality) -> Option<QueryError> {
     let waiting = quality.missing.iter().filter(|gap| gap.code.is_waiting());
@@ -48,12 +56,11 @@ pub async fn pause_unless_late(until: Instant, error: QueryError) -> Result<(), 
 
 impl BlockReader {
     /// Like `read`, but finds nothing only if there is still nothing after a moment: tiers and owners may just be changing.
-    /// Until `busy_until` a busy owner is no reason for cold's older answer.
     pub async fn read_patiently(
         &self,
         key: ReadKey,
         requirement: ReadRequirement,
-        (until, busy_until): (Instant, Instant),
+        ReadPatience { until, busy_until }: ReadPatience,
         to_hot: &LazyPermit<'_>,
     ) -> Result<PartitionRead, QueryRefusal> {
         let pause = PAUSES.most.duration();

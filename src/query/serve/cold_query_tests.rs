@@ -17,6 +17,8 @@ use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFutu
 use crate::QueryError;
 use crate::fixture::{NOW_MS, PARTITIONS, Row, World, record, request, row};
 use crate::quality::ServedBy;
+use crate::read::document_reads_service::DocumentReads;
+use crate::serve::query_service::QueryRequest;
 
 /// Twenty days of nine merchants.
 fn rows() -> Vec<Row> {
@@ -106,6 +108,28 @@ async fn a_busy_owner_is_awaited_before_cold_answers_alone_but_one_that_is_gone_
         world.emit(&*world.cache, partition, 1, &rows, None).await;
         let answer = world.service.answer(request("select sum(gmv) from gmv_hour where merchant_id = 3")).await;
         assert_eq!(answer.expect("an answer").quality.as_of_ms, Some(as_of_ms), "{refusal:?}");
+    }
+}
+
+#[actix_web::test]
+async fn the_queries_of_a_document_share_one_read_for_a_merchant_and_a_span() {
+    let owner = Arc::new(SlowOwner { refusal: None, asked: 1.into() });
+    let world = World::with_owners(owner.clone(), |_| {});
+    world.emit_to_cold(0, &rows()).await;
+    let document = DocumentReads::default();
+    for (item, condition, reads) in [
+        ("sum(gmv)", "merchant_id = 3", 1),
+        ("max(orders)", "merchant_id = 3 and channel = 'app'", 0),
+        ("sum(gmv)", "merchant_id = 4", 1),
+        ("sum(gmv)", "merchant_id = 3 and window_start >= '2026-11-10'", 1),
+    ] {
+        let sql = format!("select {item} from gmv_hour where {condition}");
+        let alone = world.service.answer(request(&sql)).await.expect(&sql);
+        let before = owner.asked.load(Ordering::Relaxed);
+        let shared =
+            world.service.answer(QueryRequest { document: Some(&document), ..request(&sql) }).await.expect(&sql);
+        assert_eq!(owner.asked.load(Ordering::Relaxed) - before, reads, "{sql}");
+        assert_eq!((shared.rows, shared.quality), (alone.rows, alone.quality), "{sql}");
     }
 }
 

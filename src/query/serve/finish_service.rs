@@ -198,6 +198,7 @@ impl QueryService {
     ) -> DraftAnswer {
         // The next run needs it.
         first.share = None;
+        let request = QueryRequest { document: None, ..request };
         let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + COMMIT_PATIENCE);
         let repeat = async {
             loop {
@@ -217,7 +218,7 @@ impl QueryService {
     /// Runs a query until it has an answer by the definitions in force. The deadline ends that.
     pub(crate) async fn run_to_end(
         &self,
-        request: QueryRequest<'_>,
+        mut request: QueryRequest<'_>,
         caller: &Arc<Caller>,
         started: Started,
     ) -> Result<QueryResult, QueryError> {
@@ -233,6 +234,8 @@ impl QueryService {
                 }
                 draft => draft,
             };
+            // Another run is for another read.
+            request.document = None;
             let owner = draft.as_ref().map_or(0, |draft| draft.owner);
             // The first directory may come just ahead of the first vote on this node's clock.
             let is_unknown = || owner > (self.newest_epoch)() || owner > 0 && self.reader.clock.awaits_vote();

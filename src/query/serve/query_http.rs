@@ -235,7 +235,7 @@ async fn answer(request: &HttpRequest, body: &QueryBody<'_>, service: &QueryServ
     let client = token.tenant.map_or_else(|| client_by_address(request), ClientId);
     let (caller, note) = body.caller(token)?;
     let text = QueryText { sql: &body.sql, params: body.params.map(RawValue::get) };
-    let query = QueryRequest { text, built: None, requirement, after: after.as_ref(), client };
+    let query = QueryRequest { text, built: None, requirement, after: after.as_ref(), client, document: None };
     let answer = match request.app_data::<web::Data<Precomputation>>() {
         Some(precomputation) => precomputation.answer_for(query, &caller).await,
         None => service.answer_for(query, &caller).await,

@@ -7,7 +7,7 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -49,11 +49,13 @@ use crate::query_log::QueryLog;
 use crate::read::blocks::{LocalBlocks, ReadKey};
 use crate::read::compare_service::Comparer;
 use crate::read::differences::Differences;
+use crate::read::document_reads_service::{DocumentRead, DocumentReads};
 use crate::read::permit::{LazyPermit, QuerySlots};
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::{PartitionRead, ReadRequirement};
 use crate::read::scan::cache::RowsCache;
 use crate::read::single_flight::SingleFlight;
+use crate::read::waiting_service::ReadPatience;
 use crate::settings::Settings;
 use crate::sql::built_query::BuiltQuery;
 use crate::sql::cold_columns::cold_columns;
@@ -95,16 +97,19 @@ pub struct QueryRequest<'a> {
     /// The answer must have what this ingest request brought.
     pub after: Option<&'a IngestToken>,
     pub client: ClientId,
+    /// It is one of several queries that share their reads.
+    pub document: Option<&'a DocumentReads>,
 }
 
 impl<'a> QueryRequest<'a> {
     /// Without parameters, and of any quality.
     pub fn plain(sql: &'a str, client: ClientId) -> Self {
-        Self { text: sql.into(), built: None, requirement: QualityRequirement::default(), after: None, client }
+        let requirement = QualityRequirement::default();
+        Self { text: sql.into(), built: None, requirement, after: None, client, document: None }
     }
 
-    pub fn of_built(built: &'a Arc<BuiltQuery>, client: ClientId) -> Self {
-        Self { built: Some(built), ..Self::plain(&built.text, client) }
+    pub fn of_built(built: &'a Arc<BuiltQuery>, document: &'a DocumentReads, client: ClientId) -> Self {
+        Self { built: Some(built), document: Some(document), ..Self::plain(&built.text, client) }
     }
 }
 
@@ -218,6 +223,7 @@ impl QueryService {
             single_flight: SingleFlight::default(),
             cache_failed: AtomicBool::new(false),
             cold_failed: AtomicBool::new(false),
+            cold_needs: Mutex::default(),
             clock: deps.clock,
             settings,
         });
@@ -278,7 +284,7 @@ impl QueryService {
         self.reader.clock.now_ms()
     }
 
-    pub(crate) fn modes(&self) -> Modes {
+    pub fn modes(&self) -> Modes {
         (self.modes)()
     }
 
@@ -460,7 +466,9 @@ impl QueryService {
             let reads = read(if share.is_of_flood() { 1 } else { MAX_PARALLEL_READS }).await?;
             let bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
             let blocks: usize = reads.iter().map(PartitionRead::block_count).sum();
-            let is_short = bytes < LONG_READ_BYTES && blocks < self.settings().offload_blocks;
+            let encoded_bytes: usize = reads.iter().map(PartitionRead::encoded_bytes).sum();
+            let is_short =
+                encoded_bytes < LONG_READ_BYTES && bytes <= SLICE_BYTES && blocks < self.settings().offload_blocks;
             if is_short || share.has(ShareNeed::Turn) || share.take_turn().now_or_never().is_some() {
                 return Ok(reads);
             }
@@ -492,6 +500,7 @@ impl QueryService {
             shows: None,
             since: (self.table_since)(table.id),
             is_broad: !table.is_of_rows() && query.is_broad(self.settings()),
+            needs_cold: false,
             accepts_old_cold: false,
             columns,
         }
@@ -509,7 +518,7 @@ impl QueryService {
             // The slot for hot is released before the rows are processed, which costs hot nothing.
             let to_hot = self.hot_slots.lazy_permit(request.client);
             let has_older = requirement.is_broad && !requirement.accepts_old_cold;
-            match self.read_all(query, requirement, (request.after, commit, until), &to_hot, at_once).await {
+            match self.read_all(query, requirement, (request, commit, until), &to_hot, at_once).await {
                 Err(error) if has_older && self.is_too_much_without_cold(&error) => requirement.accepts_old_cold = true,
                 Err(error) => return Err(error),
                 Ok(reads) => return days_only_in_cold(&reads).map_or(Ok(reads), Err),
@@ -537,7 +546,7 @@ impl QueryService {
         &self,
         query: &BoundQuery,
         requirement: ReadRequirement,
-        (after, commit, until): (Option<&IngestToken>, Option<Commit>, Instant),
+        (request, commit, until): (QueryRequest<'_>, Option<Commit>, Instant),
         to_hot: &LazyPermit<'_>,
         at_once: usize,
     ) -> Result<Vec<PartitionRead>, QueryError> {
@@ -546,11 +555,15 @@ impl QueryService {
         let now = instant();
         // The other half is for the partitions that are read later.
         let busy_until = now + until.saturating_duration_since(now) / 2;
-        let patience = (until.min(now + self.settings().state_deadline.duration()), busy_until);
+        let patience = ReadPatience { until: until.min(now + self.settings().state_deadline.duration()), busy_until };
+        // Of all keys, cold gives only what the one query needs.
+        let document = request.document.filter(|_| query.bound.scan.keys.is_some() && commit.is_none());
+        let schema = &query.prepared.plan.table.schema;
+        let shared = document.map(|document| DocumentRead { reader: &self.reader, document, schema, patience, to_hot });
         let within = |bytes: usize, reads: &[PartitionRead]| {
             if bytes > limit { Err(self.too_much(query, requirement.is_broad, reads)) } else { Ok(()) }
         };
-        let read = async |key: ReadKey| match after.and_then(|token| token.place_in(key.partition)) {
+        let read = async |key: ReadKey| match request.after.and_then(|token| token.place_in(key.partition)) {
             None => {
                 if let Some(commit) = commit {
                     to_hot.acquire(self.now_ms())?;
@@ -558,7 +571,10 @@ impl QueryService {
                         return Ok(read);
                     }
                 }
-                Ok(self.reader.read_patiently(key, requirement, patience, to_hot).await?)
+                Ok(match &shared {
+                    Some(shared) => Box::pin(shared.read(key, requirement)).await?,
+                    None => self.reader.read_patiently(key, requirement, patience, to_hot).await?,
+                })
             }
             Some(place) => self.reader.read_after(key, requirement, (place, until), to_hot).await,
         };

@@ -178,6 +178,7 @@ impl Attempt<'_> {
             after: self.request.after,
             until: self.until,
             used_as: ScanUse::Whole,
+            counted: &[],
             read_bytes: AtomicUsize::new(self.read_bytes),
         };
         let moment = &*self.moments.entry(plan.table.name.clone()).or_default();

@@ -21,7 +21,7 @@ use super::offload_service::on_thread;
 use super::query_service::QueryService;
 use super::share_service::QueryShare;
 use crate::QueryError;
-use crate::engine::row_blocks::RowBlocks;
+use crate::engine::row_blocks::{RowBlocks, only_counted};
 use crate::engine::{BlocksNeeded, Execution, SuspendedExecution};
 use crate::quality::PartitionEvidence;
 use crate::read::reader_service::BlockReader;
@@ -61,12 +61,26 @@ impl QueryService {
             reader: self.reader.clone(),
         });
         let (table, first_day) = (&plan.table, query.cut.map(|cut| cut.first_day));
-        let asked =
-            &AskedRows { catalog, table, first_day, after, until, used_as: ScanUse::Stream, read_bytes: 0.into() };
+        let mut keys = read_keys(plan, &query.bound.scan, self.partitions);
+        let counted = &if keys.len() == 1 { Vec::from_iter(only_counted(plan)) } else { Vec::new() };
+        let asked = &AskedRows {
+            catalog,
+            table,
+            first_day,
+            after,
+            until,
+            used_as: ScanUse::Stream,
+            counted,
+            read_bytes: 0.into(),
+        };
         let columns = &rows.blocks.columns;
         let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::at(commit), key, columns).await };
         let at_once = if share.is_of_flood() { 1 } else { PARALLEL_SCANS };
-        let mut scans = stream::iter(read_keys(plan, &query.bound.scan, self.partitions)).map(scan).buffered(at_once);
+        if keys.len() == 1 {
+            let (evidence, scanned) = Box::pin(scan(keys.remove(0))).await?;
+            return rows.clone().reduce_sole(evidence, scanned, share).await;
+        }
+        let mut scans = stream::iter(keys).map(scan).buffered(at_once);
         let (sender, receiver) = mpsc::channel(1);
         let scanning = Box::pin(async move {
             while let Some(scanned) = scans.next().await
@@ -81,6 +95,22 @@ impl QueryService {
 }
 
 impl RowStream {
+    /// As `reduce`, in one piece of work. For one merchant's rows, to change threads costs as much as they do.
+    async fn reduce_sole(
+        self: Arc<Self>,
+        evidence: PartitionEvidence,
+        scanned: Vec<RecordBatch>,
+        share: &Arc<QueryShare>,
+    ) -> Result<StreamedRows, QueryError> {
+        let read_bytes = scanned.iter().map(RecordBatch::get_array_memory_size).sum();
+        let rows = on_thread(share, move |limit| {
+            let empty = Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend();
+            let (kept, _) = self.push(empty, scanned, read_bytes, &**limit)?;
+            self.finish(kept, read_bytes, &**limit)
+        });
+        Ok(StreamedRows { evidence: vec![evidence], read_bytes, rows: rows.await?? })
+    }
+
     /// `held_bytes`: what the scans count against `scan_limit`.
     async fn reduce(
         self: &Arc<Self>,

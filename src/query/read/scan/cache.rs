@@ -23,10 +23,18 @@ pub(super) enum SegmentPart {
     Index,
     Removals,
     Digests,
+    /// Not of a segment, but of the whole archive.
+    Numbering {
+        column: usize,
+        key: u64,
+    },
+    Numbers {
+        numbering: u64,
+    },
     Column(usize),
 }
 
-type EntryKey = (ArchiveId, u128, SegmentPart);
+pub(super) type EntryKey = (ArchiveId, u128, SegmentPart);
 
 struct Entry {
     key: EntryKey,
@@ -92,10 +100,14 @@ impl RowsCacheLease {
 
     pub(super) fn insert(&self, key: EntryKey, value: Arc<dyn Any + Send + Sync>, bytes: usize) {
         let (mut entries, bytes) = (write(&self.cache.entries), bytes + ENTRY_BYTES);
-        if entries.purges != self.purges || bytes > self.cache.limit_bytes {
+        if entries.purges != self.purges {
             return;
         }
+        // Also if it has outgrown the cache.
         entries.remove(&key);
+        if bytes > self.cache.limit_bytes {
+            return;
+        }
         while entries.bytes + bytes > self.cache.limit_bytes
             && let Some((_, evicted)) = entries.values.evict()
         {

@@ -140,6 +140,14 @@ impl RowsByKey {
         keys
     }
 
+    pub fn count_of(&self, keys: &SortedKeys) -> usize {
+        let mut count = 0;
+        let mut add = |key: usize| count += (self.starts[key + 1] - self.starts[key]) as usize;
+        for_each_match(&self.keys.ints, &keys.ints, &mut add);
+        for_each_match(&self.keys.texts, &keys.texts, &mut add);
+        count
+    }
+
     pub fn rows_of(&self, keys: &SortedKeys) -> Vec<u32> {
         let mut rows = Vec::new();
         let mut add = |key: usize| {

@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::concat_batches;
-use arrow::datatypes::{DataType, Int64Type, SchemaRef};
+use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use bytes::Bytes;
 use hashbrown::HashMap;
 use holdfast_model::block::Day;
@@ -20,7 +20,9 @@ use holdfast_tiers::archive::file_bounds::{AskedBounds, times_of};
 use holdfast_tiers::archive::{ArchivedRows, FileError};
 
 use super::cache::RowsCacheLease;
+use super::column::CachedColumn;
 use super::keys::SortedKeys;
+use super::numbering::{self, NumberedColumn};
 use super::segment::{ArchiveSegment, SegmentError, SegmentSummary};
 use crate::read::blocks::ReadKey;
 
@@ -28,6 +30,8 @@ use crate::read::blocks::ReadKey;
 const HELD_BYTES: usize = 16 << 20;
 /// A lookup with fewer rows gives them as one batch: each batch costs its reader time.
 const FEW_ROWS: usize = 4_096;
+/// Fewer rows of a merchant are hashed by each query sooner than they are worth a place in the cache.
+const NUMBERED_ROWS: usize = if cfg!(test) { 4 } else { 8_192 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanUse {
@@ -44,6 +48,8 @@ pub struct ScanRequest {
     /// Of `table`.
     columns: Vec<usize>,
     schema: SchemaRef,
+    /// Those of `columns` that may come as numbers.
+    counted: Vec<usize>,
     /// The rows are not shared with the cache.
     is_copied: bool,
     /// As `times_of` gives them: the times that have not expired, and those of them that are asked for.
@@ -72,7 +78,16 @@ impl ScanRequest {
         let stored = table.columns_of_rows();
         let columns = columns.iter().map(|column| stored[*column]).collect();
         let is_copied = used_as == ScanUse::Stream || key.keys.is_some();
-        Self { key, table, columns, schema, is_copied, kept_times, asked_times }
+        Self { key, table, columns, schema, counted: Vec::new(), is_copied, kept_times, asked_times }
+    }
+
+    /// Of these columns of `rows`, it only matters which values are equal. So one merchant's texts may all come as numbers.
+    pub fn counting(self, rows: &MetricTable, columns: &[usize]) -> Self {
+        let is_of_one = matches!(self.key.keys.as_deref(), Some([_]));
+        let texts =
+            columns.iter().filter(|column| is_of_one && *rows.schema.field(**column).data_type() == DataType::Utf8);
+        let stored = self.table.columns_of_rows();
+        Self { counted: texts.map(|column| stored[*column]).collect(), ..self }
     }
 
     /// A condition that rows without a time can meet does not limit the days.
@@ -112,6 +127,11 @@ pub struct PartitionScan {
     removed_keys: SortedKeys,
     /// Their times: in order after the first pass. Digests need all columns, and most files have no row of such a time.
     removed_times: Vec<Option<i64>>,
+    /// Of the chosen segments, if some columns may come as numbers.
+    rows_of_key: usize,
+    numbered: Vec<NumberedColumn>,
+    /// Of `batches`.
+    schema: SchemaRef,
     batches: Vec<RecordBatch>,
     batch_bytes: usize,
 }
@@ -134,6 +154,9 @@ impl PartitionScan {
             found_keys: Vec::new(),
             removed_keys: SortedKeys::default(),
             removed_times: Vec::new(),
+            rows_of_key: 0,
+            numbered: Vec::new(),
+            schema: request.schema.clone(),
             batches: Vec::new(),
             batch_bytes: 0,
             request,
@@ -142,7 +165,11 @@ impl PartitionScan {
 
     /// Of the rows so far; until the end also of the removals.
     pub fn bytes(&self) -> usize {
-        self.batch_bytes + self.removals.len() * size_of::<(u128, u64)>() + size_of_val(&*self.removed_times)
+        let numbered_bytes: usize = self.numbered.iter().map(|it| it.added_bytes).sum();
+        self.batch_bytes
+            + numbered_bytes
+            + self.removals.len() * size_of::<(u128, u64)>()
+            + size_of_val(&*self.removed_times)
     }
 
     /// `file`: the one that the last step asked for.
@@ -161,6 +188,7 @@ impl PartitionScan {
             if self.unseen.is_empty() {
                 self.removed_keys = SortedKeys::union(take(&mut self.found_keys));
                 self.removed_times.sort_unstable();
+                self.choose_numbers();
             }
             return Ok(ScanStep::Continue);
         }
@@ -183,6 +211,8 @@ impl PartitionScan {
         if !has_times || self.keys.as_ref().is_some_and(|keys| !keys.has_any_within(&summary.key_bounds)) {
             return Ok(None);
         }
+        let own = self.keys.as_ref().filter(|_| !self.request.counted.is_empty());
+        let rows_of_key = own.map(|keys| segment.index().map(|index| index.count_of(keys))).transpose()?;
         if summary.has_removals {
             let found = segment.removals()?;
             let keys = found.index.keys.intersection(self.keys.as_ref().unwrap_or(&found.index.keys));
@@ -192,13 +222,30 @@ impl PartitionScan {
             }
             self.found_keys.push(keys);
         }
+        self.rows_of_key += rows_of_key.unwrap_or(0);
         Ok(Some(summary))
+    }
+
+    /// Between the passes.
+    fn choose_numbers(&mut self) {
+        let request = &self.request;
+        let (Some((any, _)), Some([key])) = (self.chosen.first(), request.key.keys.as_deref()) else { return };
+        if self.rows_of_key < NUMBERED_ROWS {
+            return;
+        }
+        self.numbered = request.counted.iter().map(|column| NumberedColumn::new(any, key, *column)).collect();
+        let fields = request.schema.fields().iter().zip(&request.columns).map(|(field, column)| {
+            let field = field.as_ref().clone();
+            if request.counted.contains(column) { field.with_data_type(DataType::UInt32) } else { field }
+        });
+        self.schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
     }
 
     /// The second pass. Here and below, `None` stands for all rows of the segment.
     fn read(&mut self, segment: &mut ArchiveSegment, summary: &SegmentSummary) -> Result<(), SegmentError> {
         let count = |rows: &Option<UInt32Array>| rows.as_ref().map_or(summary.count as usize, UInt32Array::len);
-        let mut rows = self.of_keys(segment, summary)?;
+        let of_keys = self.of_keys(segment, summary)?;
+        let mut rows = of_keys.clone();
         if count(&rows) > 0 {
             rows = self.of_times(segment, summary, rows)?;
         }
@@ -206,13 +253,19 @@ impl PartitionScan {
             return Ok(());
         }
         // Before removals are used up, since this may need the file.
-        let columns = self.request.columns.iter().map(|column| segment.column(*column, self.request.is_copied));
-        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let whole = |column: &usize| {
+            let numbered = self.numbered.iter_mut().find(|it| it.column == *column);
+            Ok(match numbered.zip(of_keys.clone()) {
+                Some((numbered, rows)) => WholeColumn::Numbers { numbers: numbered.numbers(segment, &rows)?, rows },
+                None => WholeColumn::Values(segment.column(*column, self.request.is_copied)?),
+            })
+        };
+        let columns = self.request.columns.iter().map(whole).collect::<Result<Vec<_>, SegmentError>>()?;
         let rows = self.netted(segment, summary, rows)?;
         if count(&rows) > 0 {
             let columns = columns.iter().map(|column| column.take(rows.as_ref())).collect::<Result<_, _>>()?;
             let options = RecordBatchOptions::new().with_row_count(Some(count(&rows)));
-            let batch = RecordBatch::try_new_with_options(self.request.schema.clone(), columns, &options)?;
+            let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options)?;
             self.batch_bytes += batch.get_array_memory_size();
             self.batches.push(batch);
         }
@@ -289,8 +342,27 @@ impl PartitionScan {
         let batches = take(&mut self.batches);
         let count: usize = batches.iter().map(RecordBatch::num_rows).sum();
         match self.keys.is_some() && batches.len() > 1 && count < FEW_ROWS {
-            true => concat_batches(&self.request.schema, &batches).map_or(batches, |joined| vec![joined]),
+            true => concat_batches(&self.schema, &batches).map_or(batches, |joined| vec![joined]),
             false => batches,
+        }
+    }
+}
+
+/// What a scan takes some rows of.
+enum WholeColumn {
+    Values(Arc<CachedColumn>),
+    /// One for each of these rows.
+    Numbers {
+        numbers: Arc<UInt32Array>,
+        rows: UInt32Array,
+    },
+}
+
+impl WholeColumn {
+    fn take(&self, some: Option<&UInt32Array>) -> Result<ArrayRef, SegmentError> {
+        match self {
+            Self::Values(values) => Ok(values.take(some)?),
+            Self::Numbers { numbers, rows } => numbering::of_rows(numbers, rows, some.unwrap_or(rows)),
         }
     }
 }

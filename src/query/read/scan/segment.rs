@@ -22,10 +22,12 @@ use holdfast_tiers::archive::opened_rows::OpenedRows;
 use thiserror::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
-use super::cache::{ArchiveId, RowsCacheLease, SegmentPart};
+use super::cache::{ArchiveId, EntryKey, RowsCacheLease, SegmentPart};
 use super::column::CachedColumn;
 use super::keys::{RowsByKey, SortedKeys};
 
+/// In the place of a segment's id, for what is cached of a whole archive.
+const WHOLE_ARCHIVE: &[u8] = b"/";
 /// A run of waiting batches ends with so many rows. New rows change only the last run.
 const RUN_ROWS: u32 = 4_096;
 
@@ -112,7 +114,10 @@ impl ArchiveSegment {
         });
         let segments: Vec<Self> = files.chain(waiting).collect();
         let all_files = rows.files.iter().rev().map(|name| id_of(name.as_bytes()));
-        cache.keep_only(archive, segments.iter().map(|segment| segment.id).chain(all_files));
+        cache.keep_only(
+            archive,
+            segments.iter().map(|segment| segment.id).chain([id_of(WHOLE_ARCHIVE)]).chain(all_files),
+        );
         segments
     }
 
@@ -122,6 +127,19 @@ impl ArchiveSegment {
             Origin::File(name) => name,
             Origin::Waiting(_) => &self.table.present_name,
         }
+    }
+
+    pub fn cache(&self) -> &RowsCacheLease {
+        &self.cache
+    }
+
+    pub fn entry(&self, part: SegmentPart) -> EntryKey {
+        (self.archive, self.id, part)
+    }
+
+    /// An entry that stays while segments come and go.
+    pub fn of_archive(&self, part: SegmentPart) -> EntryKey {
+        (self.archive, xxh3_128_with_seed(WHOLE_ARCHIVE, definition_hash(&self.table)), part)
     }
 
     pub fn open(&mut self, file: Bytes) -> Result<(), SegmentError> {
@@ -190,7 +208,7 @@ impl ArchiveSegment {
             return Ok(found);
         }
         let plain = Arc::new(CachedColumn::Plain(found.take(None)?));
-        self.cache.insert((self.archive, self.id, part), plain.clone(), plain.bytes());
+        self.cache.insert(self.entry(part), plain.clone(), plain.bytes());
         Ok(plain)
     }
 
@@ -200,7 +218,7 @@ impl ArchiveSegment {
         part: SegmentPart,
         decode: impl FnOnce(&Table, &OpenedRows) -> Result<(usize, T), SegmentError>,
     ) -> Result<Arc<T>, SegmentError> {
-        let key = (self.archive, self.id, part);
+        let key = self.entry(part);
         if let Some(known) = self.cache.get(key) {
             return Ok(known);
         }

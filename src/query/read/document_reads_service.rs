@@ -1,0 +1,112 @@
+//! The reads that the queries of one document share, as a dashboard's tiles do: each source is read once for a merchant and a span.
+//!
+//! Invariant: a read is given only to queries that would have asked for the same blocks, and with its own record. Memory is bounded.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use arrow::compute::concat_batches;
+use arrow::datatypes::SchemaRef;
+use holdfast_runtime::locks::lock;
+use holdfast_tiers::cold::Columns;
+use tokio::sync::OnceCell;
+
+use super::blocks::{BlockOrigin, ReadKey, runs};
+use super::cold_needs::TierOrder;
+use super::permit::LazyPermit;
+use super::reader_service::BlockReader;
+use super::reading::{PartitionRead, ReadBlocks, ReadRequirement};
+use super::waiting_service::ReadPatience;
+use crate::admission::QueryRefusal;
+use crate::quality::ServedBy;
+
+/// Hundreds of documents may wait for their turns. Beyond this, each query reads for itself.
+const KEPT_BYTES: usize = 1 << 20;
+/// So little is copied into one batch sooner than each query would begin on several.
+const JOINED_BYTES: usize = 128 << 10;
+
+/// Once it is there, `None` says that it was too large to keep.
+type KeptRead = Arc<OnceCell<Option<PartitionRead>>>;
+
+#[derive(Debug, Default)]
+pub struct DocumentReads {
+    reads: Mutex<HashMap<ReadKey, KeptRead>>,
+    bytes: AtomicUsize,
+}
+
+impl DocumentReads {
+    fn has_room_for(&self, read: &PartitionRead) -> bool {
+        let grown = |known: usize| Some(known + read.stored_bytes()).filter(|all| *all <= KEPT_BYTES);
+        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_ok()
+    }
+}
+
+/// One query's read within a document.
+pub struct DocumentRead<'a, 'slots> {
+    pub reader: &'a BlockReader,
+    pub document: &'a DocumentReads,
+    /// Of the metric table.
+    pub schema: &'a SchemaRef,
+    pub patience: ReadPatience,
+    pub to_hot: &'a LazyPermit<'slots>,
+}
+
+impl DocumentRead<'_, '_> {
+    /// All queries of a document have the same requirement, but for their columns.
+    pub async fn read(&self, key: ReadKey, requirement: ReadRequirement) -> Result<PartitionRead, QueryRefusal> {
+        let kept = lock(&self.document.reads).entry(key.clone()).or_default().clone();
+        let mut too_large = None;
+        let first = async {
+            let read = self.in_learned_order(&key, ReadRequirement { columns: Columns::ALL, ..requirement }).await?;
+            let read = self.joined(read);
+            if self.document.has_room_for(&read) {
+                return Ok(Some(read));
+            }
+            too_large = Some(read);
+            Ok(None)
+        };
+        let known = kept.get_or_try_init(|| first).await?.clone();
+        match known.or(too_large) {
+            Some(read) => Ok(read),
+            None => Box::pin(self.in_learned_order(&key, requirement)).await,
+        }
+    }
+
+    async fn in_learned_order(&self, key: &ReadKey, usual: ReadRequirement) -> Result<PartitionRead, QueryRefusal> {
+        let reader = self.reader;
+        let order = match reader.cold_failed.load(Ordering::Relaxed) {
+            true => TierOrder::Usual,
+            false => lock(&reader.cold_needs).order(key, reader.clock.now_ms()),
+        };
+        let mut needs_cold = order == TierOrder::ColdFirst;
+        loop {
+            let requirement = ReadRequirement { needs_cold, ..usual };
+            match reader.read_patiently(key.clone(), requirement, self.patience, self.to_hot).await {
+                // A probe must not cost its caller the answer.
+                Err(_) if order == TierOrder::Probe && !needs_cold => needs_cold = true,
+                Ok(read) if !needs_cold => {
+                    let has_needed_cold = read.evidence.served_by == Some(ServedBy::Cold);
+                    lock(&reader.cold_needs).learn(key, has_needed_cold, reader.clock.now_ms());
+                    return Ok(read);
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Whatever fails here is left to the queries, which report it.
+    fn joined(&self, read: PartitionRead) -> PartitionRead {
+        let ReadBlocks::Cold { rows, newer } = &read.blocks else { return read };
+        if rows.len() + newer.len() < 2 || read.stored_bytes() > JOINED_BYTES {
+            return read;
+        }
+        let decode =
+            |run| Some(self.reader.blocks.decode(BlockOrigin::State, run, self.schema).ok()?.block.rows.clone());
+        let decoded: Option<Vec<_>> = runs(newer, JOINED_BYTES).map(decode).collect();
+        match decoded.and_then(|newer| concat_batches(self.schema, rows.iter().chain(&newer)).ok()) {
+            Some(all) => PartitionRead { blocks: ReadBlocks::Cold { rows: vec![all], newer: Vec::new() }, ..read },
+            None => read,
+        }
+    }
+}

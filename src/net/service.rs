@@ -47,6 +47,9 @@ pub const CHANGED_KEYS: u16 = 12;
 /// Queries ask a partition's owner for its copies of cold's files.
 pub const COLD_COPIES: u16 = 13;
 
+/// A query node asks a partition's owner for a merchant's dashboard.
+pub const DASHBOARDS: u16 = 14;
+
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 

@@ -232,14 +232,15 @@ fn all_routes(parts: &HttpParts, config: &mut web::ServiceConfig) {
 }
 
 fn query_routes(role: Result<QueryRole, Misdirected>, config: &mut web::ServiceConfig) {
-    let QueryRole { service, precomputation, alerts, .. } = match role {
+    let QueryRole { service, precomputation, alerts, owners, .. } = match role {
         Ok(role) => role,
         Err(misdirected) => return misdirected.routes(&QUERY_PATHS, config),
     };
     config
         .app_data(web::Data::from(service))
         .app_data(web::Data::from(precomputation))
-        .app_data(web::Data::from(alerts));
+        .app_data(web::Data::from(alerts))
+        .app_data(web::Data::from(owners));
     config
         .configure(query_http::routes)
         .configure(explore_http::routes)

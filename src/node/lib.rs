@@ -9,6 +9,7 @@ mod cluster;
 mod cold_copies;
 mod configured_sources;
 mod credentials;
+mod dashboard_owners;
 mod data_dir;
 mod definitions;
 #[cfg_attr(not(feature = "drivers"), path = "drivers_missing.rs")]

@@ -24,8 +24,10 @@ use holdfast_query::precomputed::analysis_service::Analysis;
 use holdfast_query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
 use holdfast_query::serve::query_service::QueryService;
 use holdfast_query::subscriptions::polling_service;
+use holdfast_reports::owners_http::DashboardOwners;
 use tokio::task::JoinHandle;
 
+use super::dashboard_owners::RoutedDashboards;
 use super::definitions::NodeDefinitions;
 use super::roles::Roles;
 use super::tiers::Tiers;
@@ -55,6 +57,7 @@ pub struct QueryRole {
     pub service: Arc<QueryService>,
     pub precomputation: Arc<Precomputation>,
     pub alerts: Arc<Alerts>,
+    pub owners: Arc<dyn DashboardOwners>,
     analysis: Arc<Analysis>,
 }
 
@@ -119,6 +122,9 @@ impl QueryRole {
             node: router.me.clone(),
             folder: folder.join("query-log"),
         });
+        let deadline = config.query.deadline.duration();
+        let owners =
+            Arc::new(RoutedDashboards { router: router.clone(), partitions: config.cluster.partitions, deadline });
         let alerts = Alerts::new(AlertDeps {
             service: service.clone(),
             cluster_name: config.cluster.name.clone(),
@@ -130,7 +136,7 @@ impl QueryRole {
             retry: config.alerts.retry,
         })
         .signing(&config.alert_settings().signing);
-        Self { service, precomputation: Arc::new(precomputation), alerts: Arc::new(alerts), analysis }
+        Self { service, precomputation: Arc::new(precomputation), alerts: Arc::new(alerts), owners, analysis }
     }
 
     /// By service, for the node's `Services`.

@@ -43,6 +43,7 @@ use super::captures::Captures;
 use super::cluster::{ClusterKnowledge, OperatorRequests};
 use super::cold_copies::ColdCopies;
 use super::credentials::NodeCredentials;
+use super::dashboard_owners::DashboardWorkers;
 use super::definitions::NodeDefinitions;
 use super::erasure::{self, ErasureParts, NodeErasure};
 use super::external::AdapterDeps;
@@ -347,6 +348,9 @@ impl StartingNode {
         });
         handlers.extend(erasure.handlers());
         handlers.extend(queries.iter().flat_map(QueryRole::handlers));
+        if let Some(role) = queries.as_ref().filter(|_| identity.has(Role::Slave)) {
+            handlers.insert(service::DASHBOARDS, DashboardWorkers::handler(role.service.clone()));
+        }
         services.set(handlers);
         NodeServices { observer, erasure, queries }
     }

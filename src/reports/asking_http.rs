@@ -14,7 +14,7 @@ use holdfast_query::answer::{AnswerForm, CsvTexts};
 use holdfast_query::caller_view::check_token_keys;
 use holdfast_query::measures::{Measure, Measures};
 use holdfast_query::serve::answer_body_http;
-use holdfast_query::serve::query_http::{caller_of, client_of, problem};
+use holdfast_query::serve::query_http::{client_of, problem};
 use holdfast_query::serve::query_service::QueryService;
 use holdfast_query::subscriptions::stream_http::LiveAnswer;
 use holdfast_rpc::caller::{Caller, KeySet, KeySetting};
@@ -58,7 +58,11 @@ pub fn bad_parameter(detail: impl Into<String>) -> Problem {
 
 impl Parameters {
     pub fn of(request: &HttpRequest, known: &[&[&str]]) -> Result<Self, Problem> {
-        let all = web::Query::<Vec<(String, String)>>::from_query(request.query_string());
+        Self::parse(request.query_string(), known)
+    }
+
+    pub fn parse(query: &str, known: &[&[&str]]) -> Result<Self, Problem> {
+        let all = web::Query::<Vec<(String, String)>>::from_query(query);
         let all = Self(all.map_err(|error| bad_parameter(error.to_string()))?.0);
         let known = known.concat();
         for (name, _) in &all.0 {
@@ -107,26 +111,25 @@ impl Parameters {
         words.compared().map_err(bad_parameter)
     }
 
-    pub fn caller(&self, request: &HttpRequest, catalog: &Catalog) -> Result<Caller, Problem> {
+    pub fn caller(&self, token: &Caller, catalog: &Catalog) -> Result<Caller, Problem> {
         let keys: Vec<_> = self.each("key").map(|key| KeySetting::Text(key.to_owned())).collect();
-        caller(request, catalog, Some(&keys[..]).filter(|keys| !keys.is_empty()), self.get("timezone"))
+        caller(token, catalog, Some(&keys[..]).filter(|keys| !keys.is_empty()), self.get("timezone"))
     }
 }
 
 /// The token's, for these keys and this zone. These answers have no place for a note, so a key that the token lacks is refused.
 pub fn caller(
-    request: &HttpRequest,
+    token: &Caller,
     catalog: &Catalog,
     keys: Option<&[KeySetting]>,
     timezone: Option<&str>,
 ) -> Result<Caller, Problem> {
-    let token = caller_of(request);
-    check_token_keys(catalog, &token).map_err(problem)?;
+    check_token_keys(catalog, token).map_err(problem)?;
     if keys.is_some_and(|keys| keys.len() > MOST_KEYS) {
         return Err(bad_parameter(format!("at most {MOST_KEYS} of `key`")));
     }
     let caller = match keys.map(KeySet::new) {
-        None => Caller::clone(&token),
+        None => token.clone(),
         Some(keys) if keys.keys().iter().all(|key| token.may_see(key)) => token.narrowed(&keys),
         Some(_) => return Err(forbidden("it lacks this `key`")),
     };

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a tile's file has all its groups or rows, or is refused.
 
+use std::sync::Arc;
+
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use holdfast_query::QueryError;
@@ -10,6 +12,7 @@ use holdfast_query::serve::query_http::{caller_of, client_of, problem};
 use holdfast_query::serve::query_service::QueryService;
 use holdfast_query::subscriptions::stream_http::{self, LiveAnswer, Preview};
 use holdfast_runtime::problem::{Problem, ProblemDocument};
+use holdfast_runtime::worker_turns_service::in_turns;
 use serde_json::json;
 use tokio::sync::mpsc;
 use utoipa::IntoParams;
@@ -19,6 +22,7 @@ use crate::csv::CsvTable;
 use crate::dashboard_service::{DashboardListener, entry};
 use crate::definition::MOST_TILES;
 use crate::document::{DashboardDocument, DashboardList, TileContent, TileDocument, TileProblem};
+use crate::owners_http::{self, DashboardAddress, DashboardOwner, DashboardOwners, ForwardedDashboard, OwnersAnswer};
 use crate::request::RequestScope;
 use crate::run_service::ReportRun;
 use crate::tile::ScopedTile;
@@ -98,11 +102,18 @@ pub async fn dashboard(
     let parameters = Parameters::of(&request, &[&SPAN, &OWN])?;
     let is_progressive = parameters.get("progressive").map_or(Ok(false), str::parse);
     let is_progressive = is_progressive.map_err(|_| bad_parameter("`progressive` is true or false"))?;
-    let asked = AskedDashboard { request: request.clone(), name: name.into_inner(), service };
+    let address = DashboardAddress {
+        name: name.into_inner(),
+        query: request.query_string().to_owned(),
+        token: caller_of(&request),
+        client: client_of(&request),
+    };
+    let owners = request.app_data::<web::Data<dyn DashboardOwners>>().cloned();
+    let asked = AskedDashboard { address, service: service.into_inner(), owners };
     if !stream_http::wants_stream(&request) {
         return match asking_http::wants_csv(&request).filter(|_| parameters.get("tile").is_some()) {
             _ if is_progressive => Err(bad_parameter("`progressive` needs Accept: text/event-stream")),
-            Some(texts) => asked.csv(texts).await,
+            Some(texts) => asked.csv(&request, texts).await,
             None => respond(&request, asked.live(None).await?.json),
         };
     }
@@ -115,11 +126,25 @@ pub async fn dashboard(
     stream_http::stream_with_previews(&request, compute, asked.live(Some(previews)), receiver).await
 }
 
+/// For another node. `None`: that one is to compute it, and so to say what is wrong.
+pub async fn answer_forwarded(service: Arc<QueryService>, forwarded: ForwardedDashboard) -> Option<OwnersAnswer> {
+    let asked = AskedDashboard { address: forwarded.into_address(&service)?, service, owners: None };
+    let answer = asked.computed(None, None, async |document, run, scope| {
+        // The client has a share of the other node, too.
+        let is_limit = |problem: &TileProblem| problem.status == StatusCode::TOO_MANY_REQUESTS.as_u16();
+        if document.tiles.iter().filter_map(TileDocument::problem).any(is_limit) {
+            return Ok(None);
+        }
+        asking_http::live(document, 0, run, &scope.period).await.map(OwnersAnswer::of)
+    });
+    in_turns(asked.address.token.tenant, answer).await.ok()?
+}
+
 #[derive(Clone)]
 struct AskedDashboard {
-    request: HttpRequest,
-    name: String,
-    service: web::Data<QueryService>,
+    address: DashboardAddress,
+    service: Arc<QueryService>,
+    owners: Option<web::Data<dyn DashboardOwners>>,
 }
 
 struct Listener {
@@ -152,13 +177,13 @@ impl AskedDashboard {
         most: Option<usize>,
         finish: impl AsyncFnOnce(DashboardDocument, &ReportRun<'_>, &RequestScope) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
-        let parameters = Parameters::of(&self.request, &[&SPAN, &OWN])?;
+        let parameters = Parameters::parse(&self.address.query, &[&SPAN, &OWN])?;
         let plans = self.service.plans();
-        let caller = parameters.caller(&self.request, plans.catalog())?;
-        let mut run = ReportRun::new(&self.service, &plans, client_of(&self.request), caller, parameters.language());
+        let caller = parameters.caller(&self.address.token, plans.catalog())?;
+        let mut run = ReportRun::new(&self.service, &plans, self.address.client, caller, parameters.language());
         run.lends_names = true;
         let all = definitions_service::dashboards(&plans);
-        let dashboard = find_dashboard(&self.name, &all, &run.caller, plans.catalog())?;
+        let dashboard = find_dashboard(&self.address.name, &all, &run.caller, plans.catalog())?;
         let span = parameters.span()?;
         let scope = RequestScope {
             period: run.period(&span, &dashboard.measures()).map_err(bad_parameter)?,
@@ -177,6 +202,23 @@ impl AskedDashboard {
     }
 
     async fn live(self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveAnswer, Problem> {
+        let Some(owner) = self.owner() else { return self.here(previews).await };
+        // Only this node gives previews, so a page waits less for the owner.
+        let settings = self.service.settings();
+        let patience = if previews.is_some() { settings.state_patience } else { settings.state_deadline };
+        let here = async { Box::pin(self.here(previews)).await };
+        owners_http::answer(owner, &self.address, &self.service, patience.duration(), here).await
+    }
+
+    /// If it is for one merchant, whose partition another node computes.
+    fn owner(&self) -> Option<Box<dyn DashboardOwner>> {
+        let owners = self.owners.as_ref()?;
+        let parameters = Parameters::parse(&self.address.query, &[&SPAN, &OWN]).ok()?;
+        let only = parameters.caller(&self.address.token, &self.service.catalog()).ok()?.only?;
+        if let [key] = only.keys() { owners.of(key) } else { None }
+    }
+
+    async fn here(&self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveAnswer, Problem> {
         // Its tiles' limits keep it small.
         self.computed(previews, None, async |document, run, scope| {
             asking_http::live(document, 0, run, &scope.period).await
@@ -184,7 +226,7 @@ impl AskedDashboard {
         .await
     }
 
-    async fn csv(self, texts: CsvTexts) -> Result<HttpResponse, Problem> {
+    async fn csv(self, request: &HttpRequest, texts: CsvTexts) -> Result<HttpResponse, Problem> {
         // One row more tells that there are more.
         let most = self.service.settings().rows_limit - 1;
         let respond = async |mut document: DashboardDocument, run: &ReportRun<'_>, _: &RequestScope| {
@@ -195,7 +237,7 @@ impl AskedDashboard {
             let write = move || CsvTable::of_tile(tile, &document.measures).map(|table| table.written(texts));
             let file =
                 asking_http::written(cells, run, write).await?.ok_or_else(|| bad_parameter("a section has no CSV"))?;
-            asking_http::respond_with_csv(&self.request, file, texts, &quality)
+            asking_http::respond_with_csv(request, file, texts, &quality)
         };
         self.computed(None, Some(most), respond).await
     }

@@ -25,6 +25,7 @@ mod filter;
 pub mod measures_http;
 mod names;
 mod ordering;
+pub mod owners_http;
 mod period;
 mod queries;
 mod request;

@@ -182,8 +182,12 @@ impl AskedMeasures {
     ) -> Result<T, Problem> {
         let body = &*self.body;
         let plans = self.service.plans();
-        let caller =
-            asking_http::caller(&self.request, plans.catalog(), body.keys.as_deref(), body.timezone.as_deref())?;
+        let caller = asking_http::caller(
+            &caller_of(&self.request),
+            plans.catalog(),
+            body.keys.as_deref(),
+            body.timezone.as_deref(),
+        )?;
         let language = body.lang.as_deref().unwrap_or("en");
         let mut run = ReportRun::new(&self.service, &plans, client_of(&self.request), caller, language);
         run.lends_names = body.by.iter().all(|name| run.caller.lists_column(name));
@@ -252,7 +256,8 @@ pub async fn measure_rows(
     let body: RowsBody = body(&request, payload, &service).await?;
     let plans = service.plans();
     let all = definitions_service::dashboards(&plans);
-    let caller = asking_http::caller(&request, plans.catalog(), body.keys.as_deref(), body.timezone.as_deref())?;
+    let caller =
+        asking_http::caller(&caller_of(&request), plans.catalog(), body.keys.as_deref(), body.timezone.as_deref())?;
     let mut run = ReportRun::new(&service, &plans, client_of(&request), caller, body.lang.as_deref().unwrap_or("en"));
     run.lends_names = body.dashboard.is_some() && run.caller.sees_rows;
     let dashboard =

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use holdfast_model::suggestions::advice;
 use holdfast_query::measures::Measure;
-use holdfast_query::serve::query_http::client_of;
+use holdfast_query::serve::query_http::{caller_of, client_of};
 use holdfast_query::serve::query_service::QueryService;
 use holdfast_runtime::problem::{Problem, ProblemDocument};
 
@@ -43,7 +43,7 @@ pub async fn why(request: HttpRequest, service: web::Data<QueryService>) -> Resu
     let parameters = Parameters::of(&request, &[&SPAN, &["measure", "dashboard", "by", "currency", "to_currency"]])?;
     let plans = service.plans();
     let all = &definitions_service::dashboards(&plans);
-    let caller = parameters.caller(&request, plans.catalog())?;
+    let caller = parameters.caller(&caller_of(&request), plans.catalog())?;
     let mut run = ReportRun::new(&service, &plans, client_of(&request), caller, parameters.language());
     run.lends_names = parameters.get("dashboard").is_some();
     let dashboard =

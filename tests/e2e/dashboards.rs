@@ -49,3 +49,8 @@ fn fifteen_usual_reports_on_one_embedded_page_equal_sql_also_when_filtered() {
 fn i1_rows_goals_pages_and_files_agree_with_their_figures_also_under_a_collation() {
     check_script("dashboards.answering", &[]);
 }
+
+#[test]
+fn a_merchants_dashboard_is_computed_by_its_owner_for_the_same_token_whichever_node_is_asked() {
+    check_script("dashboards.owners", &[]);
+}

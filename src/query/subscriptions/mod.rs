@@ -20,7 +20,7 @@ pub mod subscribers_service;
 mod watches;
 
 use holdfast_model::report::OLD_MS;
-pub use reads::Reads;
+pub use reads::{Reads, SentReads};
 
 /// An older answer is delayed, which is a change of its quality. Less would flap: a failover or a busy sink takes some seconds.
 pub const DELAYED_MS: i64 = OLD_MS;

@@ -4,12 +4,15 @@
 
 use std::sync::Arc;
 
+use holdfast_model::block::MetricTableId;
+use holdfast_model::catalog::Catalog;
 use holdfast_model::doubt::Doubt;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::quality::Record;
 use holdfast_model::recent_changes::TableKey;
 use holdfast_model::schema::Table;
+use serde::{Deserialize, Serialize};
 
 use crate::quality::PartitionEvidence;
 
@@ -36,6 +39,54 @@ pub(super) struct WatchedRead {
     /// `None`: all.
     pub keys: Option<Vec<Key>>,
     pub record: Arc<Record>,
+}
+
+/// For the node that has the subscription, from the one that has computed its answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SentReads {
+    reads: Vec<SentRead>,
+    depends_on_now: bool,
+    lacks_parts: bool,
+    needs_retry: bool,
+    stated_ms: Option<i64>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct SentRead {
+    table: MetricTableId,
+    partition: PartitionId,
+    keys: Option<Vec<Key>>,
+    record: Arc<Record>,
+}
+
+impl From<Reads> for SentReads {
+    fn from(all: Reads) -> Self {
+        let sent = |WatchedRead { table, partition, keys, record }: &WatchedRead| SentRead {
+            table: table.id,
+            partition: *partition,
+            keys: keys.clone(),
+            record: record.clone(),
+        };
+        let mut reads: Vec<_> = all.iter().map(sent).collect();
+        reads.dedup();
+        let Reads { depends_on_now, lacks_parts, needs_retry, stated_ms, .. } = all;
+        Self { reads, depends_on_now, lacks_parts, needs_retry, stated_ms }
+    }
+}
+
+impl SentReads {
+    /// `None`: the catalog lacks one of their tables.
+    pub fn resolved(self, catalog: &Catalog) -> Option<Reads> {
+        let Self { reads, depends_on_now, lacks_parts, needs_retry, stated_ms } = self;
+        let of_rows = catalog.tables().iter().filter_map(|table| catalog.row_table(&table.present_name));
+        let tables: Vec<_> = catalog.metric_tables().iter().chain(of_rows).collect();
+        let part = |SentRead { table, partition, keys, record }: SentRead| {
+            let table = Arc::clone(tables.iter().find(|known| known.id == table)?);
+            Some(Arc::from([WatchedRead { table, partition, keys, record }]))
+        };
+        let parts = reads.into_iter().map(part).collect::<Option<_>>()?;
+        Some(Reads { parts, depends_on_now, lacks_parts, needs_retry, stated_ms })
+    }
 }
 
 impl Reads {

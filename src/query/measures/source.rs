@@ -317,8 +317,9 @@ impl MeasureSource {
         self.columns[place] == ColumnKind::UnclearAmount || self.risks[place].conversion.may_be_converted
     }
 
+    /// Is it taken for no money, as 0.3.0 did, although it has amounts of any currencies?
     pub(super) fn has_lost_currency(&self, place: usize) -> bool {
-        self.risks[place].has_lost_currency
+        self.risks[place].has_lost_currency && self.columns[place] == ColumnKind::Plain
     }
 
     /// Is the column with the currency that of all these?

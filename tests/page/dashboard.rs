@@ -62,9 +62,11 @@ fn another_site_embeds_it_live_and_its_tokens_are_renewed() {
     // Another merchant: the site's policy keeps the first node out of reach, and the first token is refused.
     let tokens = json!(["refused", shop.token("--sub other --key 2 --dashboard shop")]);
     let servers = format!("http://localhost:{port} {}", shop.url);
-    browser.value(&format!("window.tokens = {tokens}; {BOARD}.token = async () => tokens.shift()"));
+    // The token comes last. Each change connects anew, and a connection to the earlier server could use up both tokens.
     browser.value(&format!("{BOARD}.setAttribute('server', {})", json!(servers)));
-    assert_eq!(browser.value(&text_of(".value")), "");
+    let renew = "async () => tokens.length > 1 ? tokens.shift() : tokens[0]";
+    let shown = browser.value(&format!("window.tokens = {tokens}; {BOARD}.token = {renew}; {}", text_of(".value")));
+    assert_eq!(shown, "");
     shows(&mut browser, ".value", "7,800.00|2|");
     drop(shop);
     shows(&mut browser, "[role=status]", "The connection is lost. Reconnecting … You are seeing the figures as of");

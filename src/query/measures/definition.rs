@@ -238,8 +238,9 @@ impl<'a> Definer<'a> {
                 let mut formula = left.binary(operator, right);
                 if may_convert {
                     let ambiguity = Some(Ambiguity::Converted(ast.to_string()));
+                    let alone = |part: &Part| Part { ambiguity: ambiguity.clone(), ..part.clone() };
                     let doubted = |part: &Arc<Part>| {
-                        Arc::new(Part { ambiguity: ambiguity.clone(), over_rows: None, ..Part::clone(part) })
+                        Arc::new(Part { over_rows: part.over_rows.as_deref().map(alone).map(Arc::new), ..alone(part) })
                     };
                     formula = formula.with_parts(&|part| Ok::<_, String>(doubted(part)))?;
                 }

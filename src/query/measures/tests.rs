@@ -185,3 +185,10 @@ fn a_metrics_measure_reads_its_rows_only_for_a_column_or_clocks_that_the_metric_
     assert!(price.with_columns(&["nonsense"]).is_none() && price.dimension("buyer").is_none());
     assert_eq!(reads(price.by_other_clocks(true)), "sales");
 }
+
+#[test]
+fn a_measure_that_may_convert_its_amounts_is_doubted_also_where_it_needs_rows() {
+    let converted = measure("[measure]\nm = { from = 'sales', value = 'sold.price * max(price)' }", "m");
+    let by_buyer = converted.with_columns(&["buyer"]).expect("the rows have a buyer");
+    assert!(converted.is_ambiguous() && by_buyer.is_ambiguous());
+}

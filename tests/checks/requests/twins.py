@@ -199,7 +199,8 @@ class Twins:
         groups = [*by, *["currency"] * measure.is_apart]
         others = [it for it in self.sayable() if {*groups, *(f["column"] for f in filters)} <= {*it.groups}]
         others = [it for it in others if (grain or "day") in it.grains and (grain or measure.levels or not it.levels)]
-        values = [f"measure({it.name})" for it in (measure, dice.choice(others or [measure]))]
+        other = dice.choice(others or [measure])
+        values = [f"measure({it.name})" for it in (measure, other)]
         keys = [*["window_start"] * bool(grain), *dict.fromkeys(groups)]
         items = [window, *(f"cast({it} as text)" for it in groups), *values[: dice.randint(1, 2)]]
         sql = f"select {', '.join(items)} from measures_{grain or 'day'} where {times} and {conditions(body)}"
@@ -209,7 +210,12 @@ class Twins:
             found = self.get(cluster, "query", {"sql": sql})
             if not answer["quality"]["exact"]:
                 return False
-            same("doubted in SQL", found["quality"]["exact"], True, f"for {sql}: {found['quality']}")
+            # An answer in SQL has one quality for both its measures.
+            alone = sql.replace(f", {values[1]} from", " from") if other != measure else sql
+            quality = (
+                found["quality"] if found["quality"]["exact"] else self.get(cluster, "query", {"sql": alone})["quality"]
+            )
+            same("doubted in SQL", quality["exact"], True, f"for {alone}: {quality}")
             currency = len(groups) if measure.is_apart else None
             cells: list[Cell] = [
                 ((row[0], tuple(row[1 : 1 + len(by)]), currency and row[currency], "value"), row[1 + len(groups)])

@@ -145,21 +145,48 @@ impl SortedBlocks {
         vec![self.slice(0..tail), self.slice(tail..self.runs.len())]
     }
 
+    /// Days that have changed will likely change again, by sales and returns. So they get files of their own, cut after about
+    /// `piece_rows`, and the next change rewrites only those. `changed` is in order.
+    pub fn around(self, changed: &[BlockPlace], piece_rows: usize) -> Vec<Self> {
+        let starts = self.piece_starts(piece_rows);
+        let is_changed = |piece: usize| {
+            let place_of = |start: &usize| changed.partition_point(|place| *place < self.runs[*start].place);
+            let from = if piece == 0 { 0 } else { place_of(&starts[piece]) };
+            from < starts.get(piece + 1).map_or(changed.len(), place_of)
+        };
+        let mut cuts: Vec<_> =
+            (1..starts.len()).filter(|it| is_changed(*it) != is_changed(it - 1)).map(|it| starts[it]).collect();
+        // A rest must be worth its file.
+        cuts.retain(|cut| self.rows.num_rows() - self.runs[*cut].rows.start >= piece_rows / 2);
+        self.cut_at(&cuts)
+    }
+
     /// Cuts between blocks, so that a part has about `most` rows at most.
     pub fn cut(self, most: usize) -> Vec<Self> {
-        let (mut parts, mut from) = (Vec::new(), 0);
+        let starts = self.piece_starts(most);
+        self.cut_at(&starts[1..])
+    }
+
+    /// The first block of each piece of about `most` rows.
+    fn piece_starts(&self, most: usize) -> Vec<usize> {
+        let mut starts = vec![0];
+        let mut from = 0;
         for (number, run) in self.runs.iter().enumerate() {
             if number > from && run.rows.end - self.runs[from].rows.start > most {
-                parts.push(self.slice(from..number));
+                starts.push(number);
                 from = number;
             }
         }
-        match from {
-            0 if self.runs.is_empty() => {}
-            0 => parts.push(self),
-            _ => parts.push(self.slice(from..self.runs.len())),
+        starts
+    }
+
+    /// Before the blocks with these numbers.
+    fn cut_at(self, cuts: &[usize]) -> Vec<Self> {
+        if cuts.is_empty() {
+            return Vec::from_iter((!self.runs.is_empty()).then_some(self));
         }
-        parts
+        let ends = cuts.iter().copied().chain([self.runs.len()]);
+        [0].iter().chain(cuts).zip(ends).map(|(from, to)| self.slice(*from..to)).collect()
     }
 }
 

@@ -107,3 +107,18 @@ fn rows_out_of_order_are_refused() {
     let rows = concat_batches(&one(1).schema(), &[one(2), one(1)]).expect("one schema");
     assert!(SortedBlocks::new(rows, &Calendar::utc()).is_err());
 }
+
+#[test]
+fn days_that_have_changed_get_a_part_of_their_own_unless_the_rest_is_small() {
+    let year: Blocks = (0..40).map(|day| ((day, 1), vec![7])).collect();
+    let parts = |days: &[Day], piece_rows| {
+        let changed: Vec<_> = days.iter().map(|day| (*day, Key::int(1))).collect();
+        let parts = block_rows(&year).around(&changed, piece_rows);
+        assert_eq!(parts.iter().flat_map(values).collect::<Blocks>(), year);
+        Vec::from_iter(parts.iter().map(|part| part.runs.len()))
+    };
+    assert_eq!(parts(&[15], 10), [10, 10, 20]);
+    assert_eq!(parts(&[-1, 22, 39], 10), [10, 10, 20]);
+    assert_eq!(parts(&[39], 10), [30, 10]);
+    assert_eq!(parts(&[39], 18), [40]);
+}

@@ -29,6 +29,11 @@ const GRACE_MS: i64 = 3_600_000;
 /// Files of earlier releases that one emission stores again, with a checksum.
 const SEALED_AT_ONCE: usize = 8;
 
+/// If less than one of so many rows of a file changes, that is no load.
+const FEW_CHANGES: usize = 4;
+/// Such changes cut a full file into so many at most. Smaller files would slow reads of a year.
+const PIECES: usize = 8;
+
 /// Changes of one table: blocks with rows, and places that have none any more.
 struct TableChanges {
     rows: SortedBlocks,
@@ -37,6 +42,24 @@ struct TableChanges {
 
 /// Blocks and removals of a write in one table.
 type WrittenBlocks<'a> = (Vec<&'a (BlockKey, StoredBlock)>, Vec<BlockPlace>);
+
+/// The files that take the place of `old`.
+fn next_files(
+    old: &SortedBlocks,
+    new: &SortedBlocks,
+    removed: &[BlockPlace],
+    file_rows: usize,
+) -> Result<Vec<SortedBlocks>, TierError> {
+    let merged = old.replaced(new, removed).map_err(|error| unavailable(format!("cannot join rows: {error}")))?;
+    let parts = if new.rows.num_rows() * FEW_CHANGES < old.rows.num_rows() {
+        let mut changed: Vec<_> = new.runs.iter().map(|run| &run.place).chain(removed).cloned().collect();
+        changed.sort_unstable();
+        merged.around(&changed, file_rows / PIECES)
+    } else {
+        merged.with_tail(old, new)
+    };
+    Ok(parts.into_iter().flat_map(|part| part.cut(file_rows)).collect())
+}
 
 impl ParquetStore {
     pub(super) async fn head_now(&self, partition: PartitionId) -> Result<SinkHead, TierError> {
@@ -216,18 +239,11 @@ impl ParquetStore {
             };
             let (new, gone, file_rows) = (rows.slice(runs), gone.to_vec(), self.objects.options.file_rows);
             let merge = move || {
-                let merged =
-                    old.replaced(&new, &gone).map_err(|error| unavailable(format!("cannot join rows: {error}")))?;
                 let encode = |part: SortedBlocks| match parquet_file::encode(&part.rows) {
                     Ok(bytes) => Ok((part, bytes)),
                     Err(error) => Err(unavailable(format!("cannot make a Parquet file: {error}"))),
                 };
-                merged
-                    .with_tail(&old, &new)
-                    .into_iter()
-                    .flat_map(|part| part.cut(file_rows))
-                    .map(encode)
-                    .collect::<Result<Vec<_>, TierError>>()
+                next_files(&old, &new, &gone, file_rows)?.into_iter().map(encode).collect::<Result<Vec<_>, TierError>>()
             };
             let parts = self.compute(merge).await??;
             let mut entries = Vec::with_capacity(parts.len());

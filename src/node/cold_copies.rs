@@ -16,11 +16,13 @@ use holdfast_net::envelope::PlainMessage;
 use holdfast_net::link::Handler;
 use holdfast_net::peers::{TaskRoute, TaskRouter};
 use holdfast_net::rpc::{self, Rpc};
-use holdfast_net::service;
+use holdfast_net::{directory_lookup, service};
 use holdfast_tiers::cold::embedded_shelf::Shelf;
 use holdfast_tiers::cold::parquet_copies::{CopyOwners, FileCopies, WantedCopy};
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tracing::debug;
 
 use super::NodeError;
 use super::tiers::Tiers;
@@ -28,6 +30,8 @@ use super::tiers::Tiers;
 pub const COPIES_FOLDER: &str = "cold-cache";
 /// Then the store is asked, which must still answer in time.
 const OWNER_TIMEOUT: Duration = Duration::from_millis(300);
+/// A standby lacks the files of about this time. A round in which nothing is new asks nothing of the store.
+const REFRESH_PAUSE: Duration = Duration::from_secs(5);
 
 struct CopyRpc;
 
@@ -59,6 +63,13 @@ impl CopyOwners for RoutedOwners {
         matches!(self.route(partition), TaskRoute::Local)
     }
 
+    fn is_standby(&self, partition: PartitionId) -> bool {
+        let directory = self.0.directories.borrow();
+        let standby =
+            directory_lookup::assignment(&directory, &Task::Compute(partition)).and_then(|it| it.standby.as_ref());
+        directory.cluster_version.has_sections() && standby == Some(&self.0.me)
+    }
+
     fn ask(&self, partition: PartitionId, wanted: WantedCopy) -> BoxFuture<'_, Option<Bytes>> {
         async move {
             let TaskRoute::Remote(link) = self.route(partition) else { return None };
@@ -73,6 +84,7 @@ pub struct ColdCopies {
     cold: Arc<ParquetStore>,
     copies: Arc<FileCopies>,
     router: TaskRouter,
+    partitions: u16,
 }
 
 impl ColdCopies {
@@ -84,7 +96,7 @@ impl ColdCopies {
         let shelf = shelf.map_err(|source| NodeError::ColdCopies { folder, source })?;
         let copies = Arc::new(FileCopies::new(shelf, Arc::new(RoutedOwners(router.clone()))));
         cold.use_copies(copies.clone());
-        Ok(Some(Self { cold, copies, router: router.clone() }))
+        Ok(Some(Self { cold, copies, router: router.clone(), partitions: config.cluster.partitions }))
     }
 
     pub fn handler(&self) -> Arc<dyn Handler> {
@@ -96,9 +108,23 @@ impl ColdCopies {
     }
 
     /// For as long as the node runs.
-    pub async fn follow_directories(mut self) {
-        while self.router.directories.changed().await.is_ok() {
-            self.copies.release().await;
+    pub async fn keep_current(mut self) {
+        let release = async {
+            while self.router.directories.changed().await.is_ok() {
+                self.copies.release().await;
+            }
+        };
+        let refresh = async {
+            loop {
+                sleep(REFRESH_PAUSE).await;
+                if let Err(error) = self.cold.refresh_copies(self.partitions).await {
+                    debug!(%error, "cannot fetch copies of the cold tier's files");
+                }
+            }
+        };
+        tokio::select! {
+            () = release => {}
+            () = refresh => {}
         }
     }
 }

@@ -416,7 +416,7 @@ impl StartingNode {
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
             actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
         ];
-        tasks.extend(self.cold_copies.clone().map(|copies| actix_web::rt::spawn(copies.follow_directories())));
+        tasks.extend(self.cold_copies.clone().map(|copies| actix_web::rt::spawn(copies.keep_current())));
         tasks.extend(self.source_probes.clone().map(|probes| actix_web::rt::spawn(probes.run())));
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());

@@ -72,12 +72,17 @@ impl FileStore for Bucket {
 #[derive(Default)]
 struct Owners {
     is_this_node: AtomicBool,
+    is_standby: AtomicBool,
     other: Mutex<Option<ParquetStore>>,
 }
 
 impl CopyOwners for Owners {
     fn is_this_node(&self, _: PartitionId) -> bool {
         self.is_this_node.load(Ordering::Relaxed)
+    }
+
+    fn is_standby(&self, _: PartitionId) -> bool {
+        self.is_standby.load(Ordering::Relaxed)
     }
 
     fn ask(&self, partition: PartitionId, wanted: WantedCopy) -> BoxFuture<'_, Option<Bytes>> {
@@ -103,6 +108,10 @@ impl Node {
         let copies = Arc::new(FileCopies::new(Shelf::for_cache(disk.path(), disk_bytes).unwrap(), owners.clone()));
         cold.use_copies(copies.clone());
         Self { cold, copies, owners, disk }
+    }
+
+    fn refresh(&self) {
+        wait(self.cold.refresh_copies(1)).unwrap();
     }
 
     fn files(&self) -> Vec<PathBuf> {
@@ -194,6 +203,50 @@ fn i6_copies_stay_within_their_limit_and_leave_a_disk_that_refuses_one() {
     wait(cluster.first.cold.put_file(P0, ROWS_FILE.replace("orders", "refunds").into(), ROWS.into())).unwrap();
     assert_eq!(cluster.first.files(), [obstacle]);
     assert!(cluster.requests_of(&cluster.first) > 0);
+}
+
+#[test]
+fn a_standby_has_the_owners_files_when_it_takes_over() {
+    let catalog = gmv(&GMV);
+    let mut cluster = Cluster::new(&catalog, 1 << 20);
+    cluster.second.owners.is_standby.store(true, Ordering::Relaxed);
+    cluster.first.refresh();
+    for content in 0..3 {
+        cluster.owner.change((2, 20), Some(content));
+        cluster.owner.emit(1, true);
+        cluster.second.refresh();
+        assert_eq!(cluster.second.files().len(), cluster.first.files().len());
+    }
+    let before = cluster.bucket.reads.load(Ordering::Relaxed);
+    [&cluster.first, &cluster.second].into_iter().for_each(Node::refresh);
+    assert_eq!(cluster.bucket.reads.load(Ordering::Relaxed), before, "nothing is new");
+    // It needs only the root, which it lists and reads.
+    *cluster.second.owners.other.lock().unwrap() = None;
+    cluster.second.owners.is_this_node.store(true, Ordering::Relaxed);
+    assert_eq!(cluster.requests_of(&cluster.second), 2);
+}
+
+#[test]
+fn an_owner_without_copies_fetches_them_unasked_and_its_standby_keeps_its_own_meanwhile() {
+    let catalog = gmv(&GMV);
+    let cluster = Cluster::new(&catalog, 1 << 20);
+    let all = cluster.first.files().len();
+    cluster.second.owners.is_standby.store(true, Ordering::Relaxed);
+    [&cluster.first, &cluster.second].into_iter().for_each(Node::refresh);
+    wait(cluster.first.cold.forget_files()).unwrap();
+    cluster.second.refresh();
+    assert_eq!([&cluster.first, &cluster.second].map(|node| node.files().len()), [0, all]);
+    cluster.first.refresh();
+    assert_eq!(cluster.requests_of(&cluster.first), 0);
+}
+
+#[test]
+fn i6_copies_that_no_query_has_asked_for_take_only_free_room() {
+    let catalog = gmv(&GMV);
+    let small = Cluster::new(&catalog, 6_000);
+    let kept = small.first.files();
+    small.first.refresh();
+    assert!(kept.iter().all(|file| file.exists()));
 }
 
 #[test]

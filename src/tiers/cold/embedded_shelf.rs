@@ -84,6 +84,11 @@ impl Shelf {
         self.limit.saturating_sub(self.bytes())
     }
 
+    /// `None`: it does not have the file.
+    pub fn size(&self, id: &FileId) -> Option<u64> {
+        lock(&self.content).files.get(id).map(|(bytes, _)| *bytes)
+    }
+
     /// The folder has this file.
     pub fn note(&self, id: FileId, bytes: u64) {
         let mut content = lock(&self.content);

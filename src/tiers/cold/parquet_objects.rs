@@ -54,7 +54,7 @@ pub struct FileStoreOptions {
 }
 
 pub struct Objects {
-    store: Arc<dyn FileStore>,
+    pub(super) store: Arc<dyn FileStore>,
     pub options: FileStoreOptions,
     partitions: Vec<Partition>,
     recent: ShardedCache<String, Bytes>,
@@ -197,6 +197,7 @@ impl Objects {
         let known = read(&self.partitions.get(usize::from(partition.0))?.known).clone();
         match wanted {
             WantedCopy::Root => Some(codec::encode(&*known?).into()),
+            WantedCopy::List => Some(codec::encode(&self.copies.get()?.list(partition)?).into()),
             WantedCopy::File(path) => self.copies.get()?.serve(&*self.store, (partition, path.into())).await,
         }
     }
@@ -364,7 +365,7 @@ fn day_name(day: Day) -> String {
 }
 
 /// The archive has a folder of its own, beside those of the partitions' results.
-fn archive_folder(partition: PartitionId) -> String {
+pub fn archive_folder(partition: PartitionId) -> String {
     format!("archive/{}", partition_folder(partition))
 }
 

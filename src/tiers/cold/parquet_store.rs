@@ -3,6 +3,7 @@
 //! Invariant: a read is of one root. If a file is gone, there is a newer root, and the read begins again. No file is decoded before its
 //! checksum is checked. If one is damaged or missing, the error names it, the partition begins from scratch, and its owner writes everything again.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,12 +22,12 @@ use tracing::warn;
 
 use super::file_index::FileEntry;
 use super::file_store::FileStore;
-use super::parquet_copies::{FileCopies, WantedCopy};
+use super::parquet_copies::{CopiedFile, FileCopies, WantedCopy};
 use super::parquet_documents::DocumentMirror;
 use super::parquet_folder::ObjectFolder;
 use super::parquet_objects::{
-    Committed, FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, ReadError, archive_path, file_path,
-    unavailable,
+    Committed, FILE_ROWS, FileStoreOptions, NumberedRoot, Objects, READ_ATTEMPTS, ReadError, archive_folder,
+    archive_path, file_path, unavailable,
 };
 use super::parquet_read::FilesRead;
 use super::root::{DocumentState, DocumentsNote, Root};
@@ -172,6 +173,34 @@ impl ParquetStore {
     /// For another node.
     pub async fn copy(&self, partition: PartitionId, wanted: WantedCopy) -> Option<Bytes> {
         self.objects.copy(partition, wanted).await
+    }
+
+    /// Brings the copies up to date: first those of this node's partitions, then those that it would take over.
+    pub async fn refresh_copies(&self, partitions: u16) -> Result<(), TierError> {
+        let Some(copies) = self.objects.copies.get() else { return Ok(()) };
+        let store = &*self.objects.store;
+        for partition in (0..partitions).map(PartitionId) {
+            copies.fill(store, partition, self.queried_files(partition)).await?;
+        }
+        for partition in (0..partitions).map(PartitionId) {
+            copies.follow_owner(store, partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Those with a checksum: results, then rows, each with the latest first.
+    async fn queried_files(&self, partition: PartitionId) -> Result<Vec<CopiedFile>, TierError> {
+        let mut results = self.objects.fetch(partition).await?.root.files;
+        results.sort_by_key(|file| Reverse(file.last.0));
+        let result = |file: &FileEntry| {
+            let path = file_path(partition, &self.table(file.table).ok()?.name, file);
+            file.has_checksum().then(|| CopiedFile { path: path.into(), bytes: Some(file.bytes.into()) })
+        };
+        let mut rows = self.objects.store.list(&archive_folder(partition)).await?;
+        rows.retain(|file| checksum_in(&file.path).is_some());
+        rows.sort_by_key(|file| Reverse(file.written_ms));
+        let rows = rows.into_iter().map(|file| CopiedFile { path: file.path.into(), bytes: None });
+        Ok(results.iter().filter_map(result).chain(rows).collect())
     }
 
     /// Drops what memory and this node's disk have of files: they may hold rows of a key that is erased.

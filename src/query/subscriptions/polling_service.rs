@@ -47,7 +47,8 @@ async fn poll(service: &QueryService, partition: PartitionId) -> PartitionId {
     let asked = timeout(reader.settings.state_deadline.duration(), reader.owners.changed_keys(partition, known));
     let news = match asked.await {
         Ok(Ok(news)) => {
-            if known != Some(news.changes.last()) && !is_of_rows_only(service, &news.changes) {
+            let is_new = known != Some(news.changes.last());
+            if is_new && subscribers.reads_sinks(partition) && !is_of_rows_only(service, &news.changes) {
                 // Only spares work: an answer that is still behind is computed once more.
                 let _ = timeout(CACHE_TIMEOUT, cache_shows(service, partition, news.changes.last())).await;
             }

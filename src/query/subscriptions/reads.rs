@@ -14,7 +14,7 @@ use holdfast_model::recent_changes::TableKey;
 use holdfast_model::schema::Table;
 use serde::{Deserialize, Serialize};
 
-use crate::quality::PartitionEvidence;
+use crate::quality::{PartitionEvidence, ServedBy};
 
 /// A read of more keys counts as one of whole partitions.
 const MOST_KEYS: usize = 256;
@@ -39,6 +39,8 @@ pub(super) struct WatchedRead {
     /// `None`: all.
     pub keys: Option<Vec<Key>>,
     pub record: Arc<Record>,
+    /// It has a change only once the sinks have.
+    pub is_of_sink: bool,
 }
 
 /// For the node that has the subscription, from the one that has computed its answer.
@@ -57,15 +59,17 @@ struct SentRead {
     partition: PartitionId,
     keys: Option<Vec<Key>>,
     record: Arc<Record>,
+    is_of_sink: bool,
 }
 
 impl From<Reads> for SentReads {
     fn from(all: Reads) -> Self {
-        let sent = |WatchedRead { table, partition, keys, record }: &WatchedRead| SentRead {
+        let sent = |WatchedRead { table, partition, keys, record, is_of_sink }: &WatchedRead| SentRead {
             table: table.id,
             partition: *partition,
             keys: keys.clone(),
             record: record.clone(),
+            is_of_sink: *is_of_sink,
         };
         let mut reads: Vec<_> = all.iter().map(sent).collect();
         reads.dedup();
@@ -80,9 +84,9 @@ impl SentReads {
         let Self { reads, depends_on_now, lacks_parts, needs_retry, stated_ms } = self;
         let of_rows = catalog.tables().iter().filter_map(|table| catalog.row_table(&table.present_name));
         let tables: Vec<_> = catalog.metric_tables().iter().chain(of_rows).collect();
-        let part = |SentRead { table, partition, keys, record }: SentRead| {
+        let part = |SentRead { table, partition, keys, record, is_of_sink }: SentRead| {
             let table = Arc::clone(tables.iter().find(|known| known.id == table)?);
-            Some(Arc::from([WatchedRead { table, partition, keys, record }]))
+            Some(Arc::from([WatchedRead { table, partition, keys, record, is_of_sink }]))
         };
         let parts = reads.into_iter().map(part).collect::<Option<_>>()?;
         Some(Reads { parts, depends_on_now, lacks_parts, needs_retry, stated_ms })
@@ -98,13 +102,14 @@ impl Reads {
         evidence: impl IntoIterator<Item = &'a PartitionEvidence>,
     ) {
         let keys = keys.filter(|keys| keys.len() <= MOST_KEYS);
-        let watched = evidence.into_iter().filter_map(|PartitionEvidence { partition, record, caveat, .. }| {
+        let watched = evidence.into_iter().filter_map(|PartitionEvidence { partition, served_by, record, caveat }| {
             self.lacks_parts |= caveat.is_some();
             // What was rolled back lacks changes of the state that its record names.
             self.needs_retry |= caveat.is_some() || record.as_ref().is_none_or(|record| record.is_rolled_back);
             let keys =
                 keys.map(|all| all.iter().filter(|key| key.partition(partitions) == *partition).cloned().collect());
-            Some(WatchedRead { table: table.clone(), partition: *partition, keys, record: record.clone()? })
+            let is_of_sink = !matches!(served_by, Some(ServedBy::State | ServedBy::Cold | ServedBy::Archive));
+            Some(WatchedRead { table: table.clone(), partition: *partition, keys, record: record.clone()?, is_of_sink })
         });
         let part = watched.collect();
         self.parts.push(part);

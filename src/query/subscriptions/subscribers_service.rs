@@ -117,6 +117,10 @@ impl Subscribers {
         lock(&self.open).watches.known(partition)
     }
 
+    pub(super) fn reads_sinks(&self, partition: PartitionId) -> bool {
+        lock(&self.open).watches.reads_sinks(partition)
+    }
+
     pub(super) fn news_of_sink(&self, partition: PartitionId, record: Arc<Record>) -> Option<OwnerChanges> {
         lock(&self.open).watches.news_of_sink(partition, record)
     }

@@ -25,6 +25,8 @@ enum Topic {
     Table(u64),
     /// Whatever is not about one key: gaps, delays, another owner.
     Partition(PartitionId),
+    /// That the sinks have what this partition's owner has.
+    Sinks(PartitionId),
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +93,10 @@ impl Watches {
             self.partitions.remove(&partition);
         }
         is_wanted
+    }
+
+    pub fn reads_sinks(&self, partition: PartitionId) -> bool {
+        self.topics.contains_key(&Topic::Sinks(partition))
     }
 
     /// The last state that was heard of.
@@ -178,6 +184,7 @@ fn topics_of(reads: &Reads) -> Vec<Topic> {
     let mut topics = Vec::new();
     for read in reads.iter() {
         topics.push(Topic::Partition(read.partition));
+        topics.extend(read.is_of_sink.then_some(Topic::Sinks(read.partition)));
         match read.table_keys() {
             (_, Some(keys)) => topics.extend(keys.into_iter().map(Topic::Key)),
             (table, None) => topics.push(Topic::Table(table)),

@@ -50,6 +50,9 @@ pub const COLD_COPIES: u16 = 13;
 /// A query node asks a partition's owner for a merchant's dashboard.
 pub const DASHBOARDS: u16 = 14;
 
+/// A document asks a partition's owner for one moment of all that it reads.
+pub const OWNER_MOMENT: u16 = 15;
+
 /// A backup asks a partition's owner for a copy of its state.
 pub const COPY_STATE: u16 = 20;
 

@@ -87,11 +87,12 @@ fn file_places(config: &Config, tiers: &Tiers, data: &Path) -> Result<FilePlaces
 }
 
 fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
-    let [states, changes, archives, receipts, changed_keys] = std::array::from_fn(|_| local.clone());
+    let [states, changes, archives, moments, receipts, changed_keys] = std::array::from_fn(|_| local.clone());
     LocalStates::new(
         Arc::new(move |partition| states.find(partition).map(Addr::recipient)),
         Arc::new(move |partition| changes.find(partition).map(Addr::recipient)),
         Arc::new(move |partition| archives.find(partition).map(Addr::recipient)),
+        Arc::new(move |partition| moments.find(partition).map(Addr::recipient)),
         Arc::new(move |partition| receipts.find(partition).map(Addr::recipient)),
         Arc::new(move |partition| changed_keys.find(partition).map(Addr::recipient)),
         config.slave.state_answers,

@@ -288,6 +288,7 @@ impl StartingNode {
             handlers.insert(service::OWNER_READS, state_service::handler(roles.states.clone()));
             handlers.insert(service::CHANGES_SINCE_COLD, state_service::changes_handler(roles.states.clone()));
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
+            handlers.insert(service::OWNER_MOMENT, state_service::moment_handler(roles.states.clone()));
             handlers.extend(commit_reads_service::handlers(&roles.states));
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::CHANGED_KEYS, state_service::changed_keys_handler(roles.states.clone()));

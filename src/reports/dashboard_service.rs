@@ -107,7 +107,7 @@ impl ReportRun<'_> {
         let pending = tiles.iter().map(|tile| self.maker(&queries).pending(tile)).collect();
         let mut document = self.outline(dashboard, scope, pending);
         listener.outline(&document);
-        let answers: Vec<_> = queries.iter().map(|query| self.answer_to(query).boxed_local().shared()).collect();
+        let answers: Vec<_> = self.answers_to(&queries).await.into_iter().map(|it| it.boxed_local().shared()).collect();
         let finished = tiles.into_iter().zip(places).zip(&mut document.tiles).map(async |((scoped, places), tile)| {
             let made = async {
                 let own = try_join_all(places.iter().map(|place| answers[place.query].clone())).await?;

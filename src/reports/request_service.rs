@@ -65,7 +65,7 @@ impl ReportRun<'_> {
         let mut all = TileQueries::default();
         let alone = |measure: &Measure| MeasureRequest { measures: vec![measure.clone()], ..request.clone() };
         let places: Vec<_> = request.measures.iter().map(|measure| all.add(alone(measure))).collect();
-        let answers = try_join_all(all.queries.iter().map(|query| self.answer_to(query))).await?;
+        let answers = try_join_all(self.answers_to(&all.queries).await).await?;
         let of_measure = |place: &QueryPlace| {
             let request = all.queries[place.query].request()?.clone();
             Some(MeasureRows { request, answer: answers[place.query].clone(), place: place.measure })

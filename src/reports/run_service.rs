@@ -17,6 +17,7 @@ use holdfast_query::measures::{Measure, Measures};
 use holdfast_query::quality::Quality;
 use holdfast_query::read::document_reads_service::DocumentReads;
 use holdfast_query::relational::budget::allow;
+use holdfast_query::serve::document_service::DocumentQueries;
 use holdfast_query::serve::offload_service::on_thread;
 use holdfast_query::serve::query_service::{QueryRequest, QueryService};
 use holdfast_query::sql::builder::SqlSelect;
@@ -155,9 +156,28 @@ impl<'a> ReportRun<'a> {
         Ok(TileAnswer { rows, quality, has_only_top_groups: false })
     }
 
-    pub async fn answer_to(&self, query: &TileQuery) -> Result<TileAnswer, QueryError> {
-        let built =
-            query.request().map_or_else(|| Arc::new(BuiltQuery::new(query.select())), |it| self.built.query(it));
+    /// The answers to these queries, in their order. One merchant's are of one moment.
+    pub async fn answers_to<'b>(
+        &'b self,
+        queries: &'b [TileQuery],
+    ) -> Vec<impl Future<Output = Result<TileAnswer, QueryError>> + use<'a, 'b>> {
+        let build = |query: &TileQuery| {
+            query.request().map_or_else(|| Arc::new(BuiltQuery::new(query.select())), |it| self.built.query(it))
+        };
+        let built: Vec<_> = queries.iter().map(build).collect();
+        let caller = &Arc::new(self.caller.for_dashboard());
+        let all = DocumentQueries {
+            service: self.service,
+            built: &built,
+            caller,
+            client: self.client,
+            deadline: self.deadline,
+        };
+        Box::pin(all.pin_moment(&self.document)).await;
+        queries.iter().zip(built).map(|(query, built)| self.answer_to(query, built)).collect()
+    }
+
+    async fn answer_to(&self, query: &TileQuery, built: Arc<BuiltQuery>) -> Result<TileAnswer, QueryError> {
         let answer = self.answer_built(&built, query.traits()).await;
         let top = matches!(answer, Err(QueryError::RowsLimit(_))).then(|| query.of_top_groups()).flatten();
         let Some(top) = top else { return answer };

@@ -16,6 +16,7 @@ use holdfast_runtime::byte_budget::ByteReservation;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::ChangesSinceCold;
 use holdfast_tiers::mq::Offset;
+use holdfast_tiers::owner_moment::{MomentQuery, OwnerMoment};
 use holdfast_tiers::{SinkQuery, SinkRead, TierError};
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +75,14 @@ pub struct ReadArchive {
     /// As in `ReadState`.
     #[serde(skip)]
     pub commit: Option<Commit>,
+}
+
+/// A document asks a partition's owner for one moment of all that it reads.
+#[derive(Debug, Clone, Message, Serialize, Deserialize)]
+#[rtype(result = "Result<OwnerMoment, TierError>")]
+pub struct ReadMoment {
+    pub partition: PartitionId,
+    pub query: MomentQuery,
 }
 
 /// A query node asks a partition's owner which partition keys have changed after a state.

@@ -21,11 +21,12 @@ use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::service;
 use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::ChangesSinceCold;
+use holdfast_tiers::owner_moment::{MomentQuery, OwnerMoment};
 use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFuture};
 use tokio::sync::Semaphore;
 
 use super::commit_reads_service::OwnersAtCommit;
-use super::message::{ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadReceipts, ReadState};
+use super::message::{ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadMoment, ReadReceipts, ReadState};
 use super::push_service::LocalPartition;
 
 struct ReadStateRpc;
@@ -50,6 +51,14 @@ impl Rpc for ReadArchiveRpc {
     const SERVICE: u16 = service::ARCHIVE;
     type Request = ReadArchive;
     type Reply = Result<ArchivedRows, TierError>;
+}
+
+struct ReadMomentRpc;
+
+impl Rpc for ReadMomentRpc {
+    const SERVICE: u16 = service::OWNER_MOMENT;
+    type Request = ReadMoment;
+    type Reply = Result<OwnerMoment, TierError>;
 }
 
 struct ReadReceiptsRpc;
@@ -80,6 +89,12 @@ impl PlainMessage for ReadChangesSinceCold {
     }
 }
 
+impl PlainMessage for ReadMoment {
+    fn check(&self) -> Result<(), CodecError> {
+        self.query.check()
+    }
+}
+
 impl PlainMessage for ReadState {
     fn check(&self) -> Result<(), CodecError> {
         self.query.check()
@@ -96,6 +111,7 @@ pub struct LocalStates {
     owners: LocalPartition<ReadState>,
     changes: LocalPartition<ReadChangesSinceCold>,
     archives: LocalPartition<ReadArchive>,
+    moments: LocalPartition<ReadMoment>,
     receipts: LocalPartition<ReadReceipts>,
     changed_keys: LocalPartition<ReadChangedKeys>,
     slots: Arc<Semaphore>,
@@ -107,6 +123,7 @@ impl LocalStates {
         owners: LocalPartition<ReadState>,
         changes: LocalPartition<ReadChangesSinceCold>,
         archives: LocalPartition<ReadArchive>,
+        moments: LocalPartition<ReadMoment>,
         receipts: LocalPartition<ReadReceipts>,
         changed_keys: LocalPartition<ReadChangedKeys>,
         concurrency: usize,
@@ -115,6 +132,7 @@ impl LocalStates {
             owners,
             changes,
             archives,
+            moments,
             receipts,
             changed_keys,
             slots: Arc::new(Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS))),
@@ -131,6 +149,13 @@ impl LocalStates {
 
     pub(crate) async fn archive(&self, read: ReadArchive) -> Result<ArchivedRows, TierError> {
         let owner = (self.archives)(read.partition);
+        let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
+        owner.send(read).await.map_err(unavailable)?
+    }
+
+    /// Needs no slot: the owner limits its size.
+    async fn moment(&self, read: ReadMoment) -> Result<OwnerMoment, TierError> {
+        let owner = (self.moments)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
     }
@@ -182,6 +207,17 @@ impl OwnerReads for ClusterStates {
             let deadline = self.deadline.duration();
             let reply = self.router.call_owner::<ReadChangesSinceColdRpc>(&task, || read, local, deadline).await;
             reply.map_err(unavailable)?
+        }
+        .boxed()
+    }
+
+    fn moment(&self, partition: PartitionId, query: MomentQuery) -> TierFuture<'_, OwnerMoment> {
+        async move {
+            let read = ReadMoment { partition, query };
+            let local = self.local.moment(read.clone());
+            let task = Task::Compute(partition);
+            let reply = self.router.call_owner::<ReadMomentRpc>(&task, || read, local, self.deadline.duration());
+            reply.await.map_err(unavailable)?
         }
         .boxed()
     }
@@ -242,6 +278,14 @@ pub fn archive_handler(states: LocalStates) -> Arc<dyn Handler> {
     rpc::serve::<ReadArchiveRpc>(move |read| {
         let states = states.clone();
         async move { states.archive(read).await }.boxed()
+    })
+}
+
+/// Answers other nodes that compute documents.
+pub fn moment_handler(states: LocalStates) -> Arc<dyn Handler> {
+    rpc::serve::<ReadMomentRpc>(move |read| {
+        let states = states.clone();
+        async move { states.moment(read).await }.boxed()
     })
 }
 

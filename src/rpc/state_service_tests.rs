@@ -55,6 +55,7 @@ fn owner_of(partition: PartitionId) -> LocalStates {
         Arc::new(|_| None),
         Arc::new(|_| None),
         Arc::new(|_| None),
+        Arc::new(|_| None),
         2,
     )
 }

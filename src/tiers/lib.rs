@@ -20,6 +20,7 @@ pub mod mysql_connector;
 pub mod mysql_pool;
 #[cfg(feature = "drivers")]
 pub mod mysql_session;
+pub mod owner_moment;
 pub mod ownership;
 pub mod redis;
 pub mod remote;
@@ -50,6 +51,7 @@ use serde::{Deserialize, Serialize};
 use self::archive::ArchivedRows;
 use self::cold::ChangesSinceCold;
 pub use self::error::{MissingDriver, STATE, TierError};
+use self::owner_moment::{MomentQuery, OwnerMoment};
 
 /// The result of a call to a tier.
 pub type TierFuture<'a, T> = BoxFuture<'a, Result<T, TierError>>;
@@ -125,6 +127,11 @@ pub trait OwnerReads: Send + Sync {
 
     /// Only the blocks that changed since the owner's last emission to cold. An error if cold does not have all others.
     fn changes_since_cold(&self, _: PartitionId, _: SinkQuery) -> TierFuture<'_, ChangesSinceCold> {
+        Box::pin(std::future::ready(Err(no_owner())))
+    }
+
+    /// An error unless the owner can give all of it.
+    fn moment(&self, _: PartitionId, _: MomentQuery) -> TierFuture<'_, OwnerMoment> {
         Box::pin(std::future::ready(Err(no_owner())))
     }
 

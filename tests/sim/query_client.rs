@@ -102,7 +102,6 @@ impl World {
             shows: None,
             since: 0,
             is_broad: self.random.percent(25),
-            needs_cold: false,
             accepts_old_cold: false,
             columns: Columns::ALL,
         };

@@ -118,30 +118,33 @@ impl Accumulator {
     }
 
     /// Adds what the same aggregate has of other rows. `ids`: for each of its groups, the same one of `groups` here.
-    pub fn merge(&mut self, other: Self, ids: &[u32], groups: usize) -> Result<(), QueryError> {
-        fn keep_best<T>(
+    pub fn merge(&mut self, other: &Self, ids: &[u32], groups: usize) -> Result<(), QueryError> {
+        fn keep_best<T: Clone>(
             own: &mut [Option<T>],
-            other: Vec<Option<T>>,
+            other: &[Option<T>],
             ids: &[u32],
             largest: bool,
             order: impl Fn(&T, &T) -> Ordering,
         ) {
             for (id, value) in ids.iter().zip(other) {
-                let both = own[*id as usize].take().into_iter().chain(value);
+                let both = own[*id as usize].take().into_iter().chain(value.clone());
                 own[*id as usize] = if largest { both.max_by(&order) } else { both.min_by(&order) };
             }
         }
         let add =
-            |own: &mut [i64], other: Vec<i64>| ids.iter().zip(other).for_each(|(id, more)| own[*id as usize] += more);
+            |own: &mut [i64], other: &[i64]| ids.iter().zip(other).for_each(|(id, more)| own[*id as usize] += more);
         self.resize(groups);
         self.text_bytes += other.text_bytes;
-        match (&mut self.state, other.state) {
+        match (&mut self.state, &other.state) {
             (State::Count(own), State::Count(other)) => add(own, other),
-            (State::Doubles { sums, .. }, State::Doubles { sums: other, .. }) => sums.merge(&other, ids),
+            (State::CountDistinct { counts, distinct }, State::CountDistinct { distinct: other, .. }) => {
+                distinct.merge(other, ids, counts)?;
+            }
+            (State::Doubles { sums, .. }, State::Doubles { sums: other, .. }) => sums.merge(other, ids),
             (State::Sum(own), State::Sum(other)) | (State::Avg { sums: own, .. }, State::Avg { sums: other, .. }) => {
-                add(&mut own.counts, other.counts);
-                for (id, more) in ids.iter().zip(other.sums) {
-                    own.sums[*id as usize] = own.sums[*id as usize].checked_add(more).ok_or_else(overflow)?;
+                add(&mut own.counts, &other.counts);
+                for (id, more) in ids.iter().zip(&other.sums) {
+                    own.sums[*id as usize] = own.sums[*id as usize].checked_add(*more).ok_or_else(overflow)?;
                 }
             }
             (State::Extreme { codes, largest }, State::Extreme { codes: other, .. }) => {
@@ -151,7 +154,7 @@ impl Accumulator {
                 keep_best(texts, other, ids, *largest, |one, other| text_order(self.collation, one, other))
             }
             (State::Wide(own), State::Wide(other)) => own.merge(other, ids),
-            _ => return Err(QueryError::Internal("distinct counts cannot be merged".into())),
+            _ => return Err(QueryError::Internal("different aggregates cannot be merged".into())),
         }
         Ok(())
     }
@@ -222,6 +225,7 @@ impl Accumulator {
         let GroupedRows { selected, group_ids, .. } = present.as_ref().map_or(grouped_rows, OwnedGroupedRows::as_rows);
         let keys = sort_keys(argument, self.collation)?;
         let ids = shared.of_rows(&keys, selected);
+        distinct.note_values(&keys);
         distinct.count_ids(group_ids, ids, selected, counts);
         Ok(())
     }

@@ -10,11 +10,14 @@ use hashbrown::HashSet;
 use super::dense_ids::NO_ID;
 use super::groups::GroupColumn;
 use super::selection::Selection;
+use crate::QueryError;
 
 #[derive(Debug)]
 pub struct Distinct {
     column: GroupColumn,
     seen: SeenIds,
+    /// Its ids are its own or its query's, and not those of a scan.
+    has_local_ids: bool,
     scratch: Vec<u32>,
 }
 
@@ -50,11 +53,27 @@ impl SeenIds {
         self.in_first[word] |= 1 << (id % u64::BITS);
         self.in_first[word] != before
     }
+
+    /// Gives how many are new to the first group.
+    fn unite_first(&mut self, other: &[u64]) -> i64 {
+        self.in_first.resize(self.in_first.len().max(other.len()), 0);
+        let mut new = 0;
+        for (own, more) in self.in_first.iter_mut().zip(other) {
+            new += i64::from((more & !*own).count_ones());
+            *own |= more;
+        }
+        new
+    }
 }
 
 impl Distinct {
     pub fn new(data_type: DataType) -> Self {
-        Self { column: GroupColumn::new(data_type), seen: SeenIds::default(), scratch: Vec::new() }
+        Self {
+            column: GroupColumn::new(data_type),
+            seen: SeenIds::default(),
+            has_local_ids: false,
+            scratch: Vec::new(),
+        }
     }
 
     pub fn bytes(&self) -> usize {
@@ -63,6 +82,7 @@ impl Distinct {
 
     /// Calls `new` with the group and the row of each value that is new to its group. `groups` has one entry for each selected row.
     pub fn add(&mut self, groups: &[u32], array: &dyn Array, selected: &Selection, mut new: impl FnMut(u32, usize)) {
+        self.note_values(array);
         match array.as_primitive_opt::<UInt32Type>() {
             Some(numbers) => {
                 self.scratch.clear();
@@ -75,6 +95,34 @@ impl Distinct {
                 new(groups[place], row);
             }
         });
+    }
+
+    /// Those of a block.
+    pub fn note_values(&mut self, values: &dyn Array) {
+        self.has_local_ids |= *values.data_type() != DataType::UInt32;
+    }
+
+    /// Adds the values of other rows with the same numbering. `groups`: for each group of `other`, the same one here.
+    pub fn merge(&mut self, other: &Self, groups: &[u32], counts: &mut [i64]) -> Result<(), QueryError> {
+        if self.has_local_ids || other.has_local_ids {
+            return Err(QueryError::Internal("only distinct counts of numbered values can be merged".into()));
+        }
+        let SeenIds { in_first, in_others } = &other.seen;
+        let mut add = |group: u32, id: u32| counts[group as usize] += i64::from(self.seen.insert(group, id));
+        in_others.iter().for_each(|pair| add(groups[(pair >> 32) as usize], *pair as u32));
+        match groups.first() {
+            None => {}
+            Some(0) => counts[0] += self.seen.unite_first(in_first),
+            Some(group) => {
+                for (mut bits, first) in in_first.iter().copied().zip((0..).step_by(u64::BITS as usize)) {
+                    while bits != 0 {
+                        add(*group, first + bits.trailing_zeros());
+                        bits &= bits - 1;
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// In place of `add`, for all blocks. `ids`: one for each row of the block.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use arrow::array::{BooleanArray, RecordBatch};
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use holdfast_model::expr::{EvaluationContext, Expr, text_bytes};
 use holdfast_model::work_limit::WorkStep;
@@ -33,6 +33,23 @@ pub(super) struct Grouped {
     /// Keys and arguments are plain columns. Then rows can stay in the block: skipping some is cheaper than copying the
     /// others. Computed expressions cannot do this, since they could fail for rows that are not selected.
     columns_only: bool,
+}
+
+/// A query's groups and aggregates over some of its rows.
+pub struct PartialGroups {
+    count: usize,
+    keys: Vec<ArrayRef>,
+    accumulators: Vec<Accumulator>,
+    currencies: Vec<GroupCurrencies>,
+    pub(super) has_case_miss: bool,
+}
+
+impl PartialGroups {
+    pub fn bytes(&self) -> usize {
+        let keys = self.keys.iter().map(|key| key.get_array_memory_size());
+        let accumulators = self.accumulators.iter().map(|it| it.bytes() + size_of_val(it));
+        keys.chain(accumulators).chain(self.currencies.iter().map(GroupCurrencies::bytes)).sum()
+    }
 }
 
 /// Those of a block that pass an aggregate's filter.
@@ -182,6 +199,34 @@ impl Grouped {
             count_grouped(&mut kept, accumulator.bytes(), limit, context)?;
         }
         Ok(())
+    }
+
+    pub fn into_partial(self, has_case_miss: bool) -> PartialGroups {
+        let Self { groups, accumulators, currencies, .. } = self;
+        PartialGroups { count: groups.len(), keys: groups.values(), accumulators, currencies, has_case_miss }
+    }
+
+    /// As if its rows were pushed.
+    pub fn merge(
+        &mut self,
+        plan: &QueryPlan,
+        other: &PartialGroups,
+        context: &EvaluationContext<'_>,
+        limit: usize,
+    ) -> Result<(), QueryError> {
+        let keys: Vec<_> = other.keys.iter().map(|key| GroupKeys { array: key.clone(), dictionary: None }).collect();
+        self.groups.assign(&keys, &Selection::All(other.count), &mut self.group_ids)?;
+        for (own, other) in self.accumulators.iter_mut().zip(&other.accumulators) {
+            own.merge(other, &self.group_ids, self.groups.len())?;
+        }
+        for ((own, other), call) in self.currencies.iter_mut().zip(&other.currencies).zip(&grouping_of(plan).aggregates)
+        {
+            own.are_mixed |= other.are_mixed;
+            if let Some(column) = call.currency.and_then(|it| it.column()) {
+                own.merge(other, &self.group_ids, plan.read_schema.field(column).data_type());
+            }
+        }
+        count_grouped(&mut 0, self.bytes(), limit, context)
     }
 
     /// As `GroupedRows` has them. A small block must not cost a pass over all groups.

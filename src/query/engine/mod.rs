@@ -37,6 +37,7 @@ use crate::note::AnswerNote;
 use block::Block;
 use filter::PassingRows;
 use grouped::Grouped;
+pub use grouped::PartialGroups;
 use order::{Slice, SortOrder, sorted_rows};
 
 /// With `order by`, rows that cannot be in the answer are dropped only when more than this many are kept.
@@ -167,6 +168,19 @@ impl<'a> Execution<'a> {
         let needed = self.reduce(block, &context.noticing_case(Some(&has_case_miss)));
         self.has_case_miss = has_case_miss.into_inner();
         needed
+    }
+
+    /// For a plan with groups.
+    pub fn into_partial(self) -> PartialGroups {
+        let Reduction::Groups(grouped) = self.reduction else { unreachable!("only groups are merged") };
+        grouped.into_partial(self.has_case_miss)
+    }
+
+    /// Adds what another execution of the same plan has made of other rows.
+    pub fn merge(&mut self, other: &PartialGroups, context: &EvaluationContext<'_>) -> Result<(), QueryError> {
+        let Reduction::Groups(grouped) = &mut self.reduction else { unreachable!("only groups are merged") };
+        self.has_case_miss |= other.has_case_miss;
+        grouped.merge(self.plan, other, context, self.grouped_limit)
     }
 
     fn reduce(&mut self, block: &Block, context: &EvaluationContext<'_>) -> Result<BlocksNeeded, QueryError> {

@@ -52,9 +52,9 @@ impl WideTotals {
     }
 
     /// `ids`: for each group of `other`, the same one here.
-    pub fn merge(&mut self, other: Self, ids: &[u32]) {
-        for (id, more) in ids.iter().zip(other.groups).filter(|(_, more)| more.count > 0) {
-            self.add_total(*id, more);
+    pub fn merge(&mut self, other: &Self, ids: &[u32]) {
+        for (id, more) in ids.iter().zip(&other.groups).filter(|(_, more)| more.count > 0) {
+            self.add_total(*id, *more);
         }
     }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use holdfast_model::commit::Commit;
 use holdfast_model::quality::Record;
-use holdfast_tiers::SinkQuery;
+use holdfast_tiers::{SinkQuery, SinkRead};
 
 use super::blocks::ReadKey;
+use super::cold_reading::ColdAnswer;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadBlocks, ReadRequirement};
 use crate::quality::{PartitionEvidence, ServedBy};
@@ -18,19 +19,31 @@ impl BlockReader {
     pub async fn read_at(&self, key: &ReadKey, requirement: ReadRequirement, commit: Commit) -> Option<PartitionRead> {
         let (owners, partition) = (self.owners.at(commit), key.partition);
         let query = || SinkQuery { table: key.table, keys: key.keys.clone(), days: key.days.clone() };
-        let from_state = async {
-            let state = owners.read(partition, query(), None).await.ok()?;
-            Some(read(key, ServedBy::State, state.record?, ReadBlocks::Cold { rows: Vec::new(), newer: state.blocks }))
-        };
+        let from_state = async { of_state(key, owners.read(partition, query(), None).await.ok()?) };
         let from_cold = async {
             let owners = (owners.clone(), self.settings.state_deadline);
-            let cold = self.read_cold(owners, partition, query(), requirement.columns).await.ok();
-            let cold = cold.filter(|cold| cold.is_current && requirement.is_shown_by(&cold.record))?;
-            let rows = if cold.written_by < requirement.since { Vec::new() } else { cold.rows };
-            Some(read(key, ServedBy::Cold, cold.record, ReadBlocks::Cold { rows, newer: cold.newer }))
+            of_current_cold(
+                key,
+                requirement,
+                self.read_cold(owners, partition, query(), requirement.columns).await.ok()?,
+            )
         };
         if requirement.is_broad { first_of(from_cold, from_state).await } else { first_of(from_state, from_cold).await }
     }
+}
+
+/// `state`: all blocks, from the owner.
+pub(super) fn of_state(key: &ReadKey, state: SinkRead) -> Option<PartitionRead> {
+    Some(read(key, ServedBy::State, state.record?, ReadBlocks::Cold { rows: Vec::new(), newer: state.blocks }))
+}
+
+/// `None`: it lacks the owner's changes, or what is required.
+pub(super) fn of_current_cold(key: &ReadKey, requirement: ReadRequirement, cold: ColdAnswer) -> Option<PartitionRead> {
+    if !cold.is_current || !requirement.is_shown_by(&cold.record) {
+        return None;
+    }
+    let rows = if cold.written_by < requirement.since { Vec::new() } else { cold.rows };
+    Some(read(key, ServedBy::Cold, cold.record, ReadBlocks::Cold { rows, newer: cold.newer }))
 }
 
 async fn first_of<T>(first: impl Future<Output = Option<T>>, second: impl Future<Output = Option<T>>) -> Option<T> {

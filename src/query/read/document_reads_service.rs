@@ -3,8 +3,9 @@
 //! Invariant: a read is given only to queries that would have asked for the same blocks, and with its own record. Memory is bounded.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
@@ -13,13 +14,12 @@ use holdfast_tiers::cold::Columns;
 use tokio::sync::OnceCell;
 
 use super::blocks::{BlockOrigin, ReadKey, runs};
-use super::cold_needs::TierOrder;
+use super::moment_service::DocumentMoment;
 use super::permit::LazyPermit;
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadBlocks, ReadRequirement};
 use super::waiting_service::ReadPatience;
 use crate::admission::QueryRefusal;
-use crate::quality::ServedBy;
 
 /// Hundreds of documents may wait for their turns. Beyond this, each query reads for itself.
 const KEPT_BYTES: usize = 1 << 20;
@@ -29,10 +29,18 @@ const JOINED_BYTES: usize = 128 << 10;
 /// Once it is there, `None` says that it was too large to keep.
 type KeptRead = Arc<OnceCell<Option<PartitionRead>>>;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct DocumentReads {
+    /// Set before its queries begin, if they are of one merchant whose owner answers.
+    pub(crate) moment: OnceLock<DocumentMoment>,
     reads: Mutex<HashMap<ReadKey, KeptRead>>,
     bytes: AtomicUsize,
+}
+
+impl fmt::Debug for DocumentReads {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("DocumentReads").finish_non_exhaustive()
+    }
 }
 
 impl DocumentReads {
@@ -58,7 +66,7 @@ impl DocumentRead<'_, '_> {
         let kept = lock(&self.document.reads).entry(key.clone()).or_default().clone();
         let mut too_large = None;
         let first = async {
-            let read = self.in_learned_order(&key, ReadRequirement { columns: Columns::ALL, ..requirement }).await?;
+            let read = self.read_anew(&key, ReadRequirement { columns: Columns::ALL, ..requirement }).await?;
             let read = self.joined(read);
             if self.document.has_room_for(&read) {
                 return Ok(Some(read));
@@ -69,30 +77,17 @@ impl DocumentRead<'_, '_> {
         let known = kept.get_or_try_init(|| first).await?.clone();
         match known.or(too_large) {
             Some(read) => Ok(read),
-            None => Box::pin(self.in_learned_order(&key, requirement)).await,
+            None => Box::pin(self.read_anew(&key, requirement)).await,
         }
     }
 
-    async fn in_learned_order(&self, key: &ReadKey, usual: ReadRequirement) -> Result<PartitionRead, QueryRefusal> {
-        let reader = self.reader;
-        let order = match reader.cold_failed.load(Ordering::Relaxed) {
-            true => TierOrder::Usual,
-            false => lock(&reader.cold_needs).order(key, reader.clock.now_ms()),
-        };
-        let mut needs_cold = order == TierOrder::ColdFirst;
-        loop {
-            let requirement = ReadRequirement { needs_cold, ..usual };
-            match reader.read_patiently(key.clone(), requirement, self.patience, self.to_hot).await {
-                // A probe must not cost its caller the answer.
-                Err(_) if order == TierOrder::Probe && !needs_cold => needs_cold = true,
-                Ok(read) if !needs_cold => {
-                    let has_needed_cold = read.evidence.served_by == Some(ServedBy::Cold);
-                    lock(&reader.cold_needs).learn(key, has_needed_cold, reader.clock.now_ms());
-                    return Ok(read);
-                }
-                done => return done,
-            }
+    async fn read_anew(&self, key: &ReadKey, requirement: ReadRequirement) -> Result<PartitionRead, QueryRefusal> {
+        if let Some(moment) = self.document.moment.get()
+            && let Some(read) = moment.read(self.reader, key, requirement).await
+        {
+            return Ok(read);
         }
+        Box::pin(self.reader.read_patiently(key.clone(), requirement, self.patience, self.to_hot)).await
     }
 
     /// Whatever fails here is left to the queries, which report it.

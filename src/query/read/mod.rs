@@ -3,13 +3,13 @@
 //! Invariant: blocks of one sink are never paired with another sink's record (design I1).
 
 pub mod blocks;
-pub mod cold_needs;
 pub mod cold_reading;
 pub mod commit_read_service;
 pub mod compare_service;
 pub mod comparison;
 pub mod differences;
 pub mod document_reads_service;
+pub mod moment_service;
 pub mod permit;
 pub mod reader_service;
 pub mod reading;

@@ -3,8 +3,8 @@
 //! Invariant: `reading` decides, and this file only calls and waits. The number of queries that read from hot and
 //! owners is limited, and equal reads are shared.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use holdfast_model::id::PartitionId;
 use holdfast_model::units::Millis;
@@ -15,7 +15,6 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
-use super::cold_needs::ColdNeeds;
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
 use super::permit::LazyPermit;
 use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep};
@@ -37,7 +36,6 @@ pub struct BlockReader {
     pub cache_failed: AtomicBool,
     /// And that of cold?
     pub cold_failed: AtomicBool,
-    pub cold_needs: Mutex<ColdNeeds>,
     pub clock: Clock,
     pub settings: Settings,
 }

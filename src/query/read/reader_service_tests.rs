@@ -22,7 +22,6 @@ const ANY: ReadRequirement = ReadRequirement {
     shows: None,
     since: 0,
     is_broad: false,
-    needs_cold: false,
     accepts_old_cold: false,
     columns: Columns::ALL,
 };
@@ -45,7 +44,6 @@ fn reader(world: &World, local_max_age_ms: u64) -> BlockReader {
         single_flight: SingleFlight::default(),
         cache_failed: AtomicBool::new(false),
         cold_failed: AtomicBool::new(false),
-        cold_needs: Mutex::default(),
         clock: world.clock.clone(),
         settings,
     }

@@ -98,8 +98,6 @@ pub struct ReadRequirement {
     pub since: Epoch,
     /// So many blocks are asked for that cold is faster than the other tiers.
     pub is_broad: bool,
-    /// The cache and hot hardly have all of the days.
-    pub needs_cold: bool,
     /// Cold's own record suffices, however old: the other tiers have more to read than a query may.
     pub accepts_old_cold: bool,
     /// What the query needs of cold's rows.
@@ -110,8 +108,7 @@ impl ReadRequirement {
     /// The origins, in the order in which they are asked.
     fn origins(&self) -> VecDeque<BlockOrigin> {
         use BlockOrigin::{Cache, Cold, Hot, State};
-        let order =
-            if self.is_broad || self.needs_cold { [Cold, Cache, Hot, State] } else { [Cache, Hot, Cold, State] };
+        let order = if self.is_broad { [Cold, Cache, Hot, State] } else { [Cache, Hot, Cold, State] };
         order.into_iter().filter(|origin| *origin != Cache || !self.skip_cache).collect()
     }
 
@@ -182,7 +179,7 @@ impl PartitionReading {
             from_hot: ReadResult::Absent,
             from_cold: None,
             from_state: ReadResult::Absent,
-            needs_cold: requirement.needs_cold,
+            needs_cold: false,
             is_worth_repeating: false,
         }
     }

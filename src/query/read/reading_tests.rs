@@ -54,7 +54,6 @@ const ANY: ReadRequirement = ReadRequirement {
     shows: None,
     since: 0,
     is_broad: false,
-    needs_cold: false,
     accepts_old_cold: false,
     columns: Columns::ALL,
 };

@@ -28,9 +28,11 @@ use super::reader_service::BlockReader;
 use super::scan::cache::RowsCacheLease;
 pub use super::scan::partition_scan::ScanUse;
 use super::scan::partition_scan::{PartitionScan, ScanRequest, ScanStep};
+use super::scan::pieces::ScannedRows;
 use crate::QueryError;
 use crate::failure_reason::FailureReason;
 use crate::quality::{PartitionEvidence, ServedBy};
+use crate::sql::plan_cache::QueryId;
 
 /// How often to begin again because a file was merged into another meanwhile.
 const ATTEMPTS: usize = 3;
@@ -56,23 +58,30 @@ pub struct AskedRows<'a> {
 /// Pins each partition's archive at its first scan. One for each query and table.
 #[derive(Default)]
 pub struct RowsMoment {
-    pins: Mutex<BTreeMap<PartitionId, Arc<OnceCell<Arc<Pinned>>>>>,
+    pins: Mutex<BTreeMap<PartitionId, Arc<OnceCell<Arc<PinnedArchive>>>>>,
     commit: Option<Commit>,
+    /// The first attempt reads this, and does not ask the owner.
+    of_document: Option<Arc<PinnedArchive>>,
 }
 
 impl RowsMoment {
+    /// For a scan of that archive's partition and table.
+    pub fn of_document(archive: Arc<PinnedArchive>) -> Self {
+        Self { of_document: Some(archive), ..Self::default() }
+    }
+
     /// Owners go back to this commit where they can.
     pub fn at(commit: Option<Commit>) -> Self {
         Self { commit, ..Self::default() }
     }
 }
 
-struct Pinned {
-    archived: ArchivedRows,
-    cache: RowsCacheLease,
+pub struct PinnedArchive {
+    pub(super) archived: ArchivedRows,
+    pub(super) cache: RowsCacheLease,
 }
 
-type Scanned = (Arc<Pinned>, Vec<RecordBatch>);
+type Scanned = (Arc<PinnedArchive>, ScannedRows);
 
 enum Failure {
     Query(QueryError),
@@ -104,15 +113,27 @@ impl BlockReader {
         key: ReadKey,
         columns: &[usize],
     ) -> Result<(PartitionEvidence, Vec<RecordBatch>), QueryError> {
+        let (evidence, rows) = self.scan_pieces(asked, moment, key, columns, None).await?;
+        Ok((evidence, rows.batches))
+    }
+
+    /// As `scan_rows`. `aggregated_by`: as for `ScanRequest::aggregated_by`.
+    pub async fn scan_pieces(
+        &self,
+        asked: &AskedRows<'_>,
+        moment: &RowsMoment,
+        key: ReadKey,
+        columns: &[usize],
+        aggregated_by: Option<QueryId>,
+    ) -> Result<(PartitionEvidence, ScannedRows), QueryError> {
         let (partition, first_day) = (key.partition, asked.first_day.unwrap_or(Day::MIN));
         let request = ScanRequest::new((asked.table, columns, asked.used_as), key, first_day, asked.catalog.calendar());
-        let request = Arc::new(request.counting(asked.table, asked.counted));
+        let request = Arc::new(request.counting(asked.table, asked.counted).aggregated_by(aggregated_by));
         let pin = lock(&moment.pins).entry(partition).or_default().clone();
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {
             let timeout = if instant() < asked.until { Failure::File(late()) } else { Failure::NoTimeLeft };
-            let scanned =
-                timeout_at(asked.until.into(), self.scan_at_pin(asked, request, (pin, moment.commit), shows)).await;
+            let scanned = timeout_at(asked.until.into(), self.scan_at_pin(asked, request, (pin, moment), shows)).await;
             or_caveat(scanned.unwrap_or(Err(timeout)))
         };
         let scanned = match asked.after.and_then(|token| token.place_in(partition)) {
@@ -121,7 +142,7 @@ impl BlockReader {
         };
         let (record, caveat, batches) = match scanned {
             Ok((pinned, batches)) => (Some(pinned.archived.record.clone()), None, batches),
-            Err(reason) => (None, Some(reason.into()), Vec::new()),
+            Err(reason) => (None, Some(reason.into()), ScannedRows::default()),
         };
         let served_by = record.is_some().then_some(ServedBy::Archive);
         Ok((PartitionEvidence { partition, served_by, record, caveat }, batches))
@@ -132,12 +153,12 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
-        (pin, commit): (&OnceCell<Arc<Pinned>>, Option<Commit>),
+        (pin, moment): (&OnceCell<Arc<PinnedArchive>>, &RowsMoment),
         shows: Option<(Epoch, u64)>,
     ) -> Result<Scanned, Failure> {
         let mut first = None;
         let scan_first = async {
-            let (pinned, batches) = self.scan_now(asked, request, commit, shows).await?;
+            let (pinned, batches) = self.scan_now(asked, request, moment, shows).await?;
             first = Some(batches);
             Ok::<_, Failure>(pinned)
         };
@@ -153,19 +174,25 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
-        commit: Option<Commit>,
+        moment: &RowsMoment,
         shows: Option<(Epoch, u64)>,
     ) -> Result<Scanned, Failure> {
-        let owners = commit.map_or_else(|| self.owners.clone(), |commit| self.owners.at(commit));
+        let owners = moment.commit.map_or_else(|| self.owners.clone(), |commit| self.owners.at(commit));
+        let mut of_document = moment.of_document.clone();
         let mut attempt = 1;
         loop {
-            let cache = self.rows.lease();
-            let archived = owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
-            let archived = archived.map_err(|error| Failure::File(error.into()))?;
-            if shows.is_some_and(|state| !archived.record.shows(state)) {
+            let pinned = match of_document.take() {
+                Some(pinned) => pinned,
+                None => {
+                    let cache = self.rows.lease();
+                    let archived = owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
+                    Arc::new(PinnedArchive { archived: archived.map_err(|error| Failure::File(error.into()))?, cache })
+                }
+            };
+            if shows.is_some_and(|state| !pinned.archived.record.shows(state)) {
                 return Err(Failure::AnotherOwner);
             }
-            match self.scan(asked, request, Arc::new(Pinned { archived, cache })).await {
+            match self.scan(asked, request, pinned).await {
                 Err(Failure::File(FileError::Unreadable { .. })) if attempt < ATTEMPTS => attempt += 1,
                 scanned => return scanned,
             }
@@ -176,7 +203,7 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
-        pinned: Arc<Pinned>,
+        pinned: Arc<PinnedArchive>,
     ) -> Result<Scanned, Failure> {
         let (limit, partition) = (self.settings.scan_limit.bytes(), request.key.partition);
         let mut charge = Charge { total: &asked.read_bytes, bytes: 0 };
@@ -198,16 +225,17 @@ impl BlockReader {
             if charge.set(scan.bytes()) > limit {
                 return Err(Failure::Query(QueryError::ScanLimit(limit)));
             }
-            begun = Some(scan);
             match step {
                 ScanStep::Continue => {}
                 ScanStep::Fetch(name) => file = Some(self.fetch(partition, name).await.map_err(Failure::File)?),
                 ScanStep::Done(batches) => {
-                    charge.set(batches.iter().map(RecordBatch::get_array_memory_size).sum());
+                    let rows = ScannedRows { batches, pieces: scan.into_pieces() };
+                    charge.set(rows.bytes());
                     charge.keep();
-                    return Ok((pinned, batches));
+                    return Ok((pinned, rows));
                 }
             }
+            begun = Some(scan);
         }
     }
 

@@ -25,7 +25,9 @@ use holdfast_tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
+use crate::engine::Execution;
 use crate::fixture::{HOUR_US, NOW_MS, PARTITIONS, World, catalog_of, record, request};
+use crate::read::scan::pieces::SegmentPiece;
 use crate::settings::Settings;
 
 const HOME: PartitionId = PartitionId(0);
@@ -318,7 +320,7 @@ async fn a_merchants_texts_are_equal_exactly_if_their_numbers_are_in_random_hist
 #[actix_web::test]
 async fn a_distinct_count_over_numbered_texts_is_that_over_the_texts_also_where_they_are_used_otherwise() {
     let stage = Stage::new(PLAIN, |_| {});
-    let shop = (0..).find(|shop| Key::int(*shop).partition(PARTITIONS) == HOME).expect("some shop is at home");
+    let shop = shops_at_home().next().expect("some shop is at home");
     let notes = [Some("a"), Some("A"), Some("b"), None, Some("c")];
     for file in 0..3 {
         stage.add((0..20).map(|id| Sale { shop, note: notes[(id + file) as usize % (3 + file as usize)], ..sale(id) }));
@@ -335,6 +337,73 @@ async fn a_distinct_count_over_numbered_texts_is_that_over_the_texts_also_where_
         let sql = format!("select {items} from sales where shop = {shop} {rest}");
         assert_eq!(lines(&[stage.world.service.answer(request(&sql)).await.expect(&sql).rows]), expected, "{sql}");
     }
+}
+
+fn shops_at_home() -> impl Iterator<Item = i64> {
+    (0..).filter(|shop| Key::int(*shop).partition(PARTITIONS) == HOME)
+}
+
+#[actix_web::test]
+async fn aggregates_that_are_kept_for_segments_equal_those_of_all_rows_in_random_histories_with_any_cache() {
+    const QUERIES: [(&str, &str); 5] = [
+        (
+            "count(*), sum(amount), count(distinct note), count(distinct id), count(distinct id) filter (where amount > 0)",
+            "",
+        ),
+        ("note, count(distinct id), avg(amount), min(at)", "group by 1"),
+        ("id, count(distinct note), max(amount)", "and at >= '1970-01-03' group by 1"),
+        ("upper(note), max(note), count(amount)", "group by 1"),
+        ("count(distinct amount), count(distinct note)", ""),
+    ];
+    let shops: Vec<_> = shops_at_home().take(3).collect();
+    for seed in 0..12 {
+        let stage = Stage::new(PLAIN, |settings| settings.rows_memory = ByteSize([0, 30_000, 1 << 20][seed % 3]));
+        let (mut dice, mut history) = (Dice(seed as u64), Vec::new());
+        for step in 0..16 {
+            let new = (0..=dice.below(16)).map(|_| dice.sale(&history, step / 3));
+            let sales: Vec<_> = new.collect();
+            history.extend(sales.clone());
+            stage.add(sales.into_iter().map(|it| Sale { shop: shops[it.shop.rem_euclid(2) as usize], ..it }));
+            match dice.below(8) {
+                0 => stage.merge().await,
+                1..=4 => stage.flush().await,
+                _ => {}
+            }
+            let shop = shops[dice.below(2)];
+            for (items, rest) in QUERIES {
+                let answer = async |shops: String| {
+                    let sql = format!("select {items} from sales where shop in ({shops}) {rest}");
+                    lines(&[stage.world.service.answer(request(&sql)).await.expect(&sql).rows])
+                };
+                // Nothing is kept for two shops, and the last one has no rows.
+                let expected = answer(format!("{shop}, {}", shops[2])).await;
+                assert_eq!(answer(shop.to_string()).await, expected, "seed {seed}, step {step}: {items}");
+            }
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_query_aggregates_again_only_the_files_that_are_new_or_have_lost_a_row() {
+    let stage = Stage::new(PLAIN, |_| {});
+    let on = |day, id| Sale { shop: 1, day: Some(day), ..sale(id) };
+    let sql = "select count(*) from sales";
+    let prepared = stage.world.service.plans().prepare(sql).expect("a plan");
+    let bound = prepared.bind(&prepared.context(&stage.catalog, 0)).expect("no constants");
+    let new_pieces = async || {
+        let (asked, key) = (stage.asked(), stage.key(Some(vec![Key::int(1)])));
+        let scanned = stage.reader().scan_pieces(&asked, &RowsMoment::default(), key, &[ID], Some(prepared.id)).await;
+        let pieces = scanned.expect("rows").1.pieces.into_iter();
+        let slots = pieces.filter_map(|it| if let SegmentPiece::New(_, slot) = it { Some(slot) } else { None });
+        slots.map(|slot| slot.keep(Execution::new(&prepared.plan, &bound, 0).into_partial().into())).count()
+    };
+    for day in 1..=3 {
+        stage.add((0..4).map(|id| on(day, id)));
+        stage.flush().await;
+    }
+    assert_eq!([new_pieces().await, new_pieces().await], [3, 0]);
+    stage.add([Sale { weight: -1, ..on(2, 0) }, on(4, 0), on(4, 1)]);
+    assert_eq!([new_pieces().await, new_pieces().await], [2, 0]);
 }
 
 #[actix_web::test]

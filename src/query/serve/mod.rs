@@ -10,6 +10,7 @@ pub mod client_bytes_service;
 pub(crate) mod client_turns_service;
 pub(crate) mod commit_choice_service;
 pub(crate) mod deleted_keys_service;
+pub mod document_service;
 pub(crate) mod finish_service;
 mod idle_threads_service;
 pub mod offload_service;

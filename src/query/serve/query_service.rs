@@ -7,7 +7,7 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -223,7 +223,6 @@ impl QueryService {
             single_flight: SingleFlight::default(),
             cache_failed: AtomicBool::new(false),
             cold_failed: AtomicBool::new(false),
-            cold_needs: Mutex::default(),
             clock: deps.clock,
             settings,
         });
@@ -414,7 +413,7 @@ impl QueryService {
         }
         let commit = self.commits.choose((std::slice::from_ref(&query), catalog), request, started).await;
         let (reads, streamed) = if is_of_rows {
-            let streamed = Box::pin(self.stream_rows((&query, catalog), (request.after, commit, until), &share));
+            let streamed = Box::pin(self.stream_rows((&query, catalog), (request, commit, until), &share));
             (Vec::new(), Some(streamed.await?))
         } else {
             let read = |at_once| self.read_results(&query, read_requirement, (request, commit, until), at_once);
@@ -500,7 +499,6 @@ impl QueryService {
             shows: None,
             since: (self.table_since)(table.id),
             is_broad: !table.is_of_rows() && query.is_broad(self.settings()),
-            needs_cold: false,
             accepts_old_cold: false,
             columns,
         }

@@ -9,23 +9,26 @@ use std::time::Instant;
 use arrow::array::RecordBatch;
 use futures::future::{Either, select};
 use futures::stream::{self, StreamExt};
+use holdfast_model::aggregate_call::Function;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::Commit;
-use holdfast_model::expr::EvaluationContext;
-use holdfast_model::token::IngestToken;
-use holdfast_model::work_limit::WorkLimit;
+use holdfast_model::expr::{EvaluationContext, Expr};
+use holdfast_model::work_limit::{WorkLimit, WorkStep};
 use tokio::sync::mpsc;
 
 use super::bound_query_service::{BoundQuery, NotedRows, read_keys};
 use super::offload_service::on_thread;
-use super::query_service::QueryService;
+use super::query_service::{QueryRequest, QueryService};
 use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::engine::row_blocks::{RowBlocks, only_counted};
 use crate::engine::{BlocksNeeded, Execution, SuspendedExecution};
 use crate::quality::PartitionEvidence;
 use crate::read::reader_service::BlockReader;
+use crate::read::scan::numbering::can_be_numbered;
+use crate::read::scan::pieces::{ScannedRows, SegmentPiece};
 use crate::read::scan_service::{AskedRows, RowsMoment, ScanUse};
+use crate::sql::plan::PlannedAggregate;
 
 /// Partitions that are scanned at once. Each holds whole files in memory.
 const PARALLEL_SCANS: usize = 3;
@@ -50,7 +53,7 @@ impl QueryService {
     pub(crate) async fn stream_rows(
         &self,
         (query, catalog): (&BoundQuery, &Arc<Catalog>),
-        (after, commit, until): (Option<&IngestToken>, Option<Commit>, Instant),
+        (request, commit, until): (QueryRequest<'_>, Option<Commit>, Instant),
         share: &Arc<QueryShare>,
     ) -> Result<StreamedRows, QueryError> {
         let plan = &query.prepared.plan;
@@ -67,7 +70,7 @@ impl QueryService {
             catalog,
             table,
             first_day,
-            after,
+            after: request.after,
             until,
             used_as: ScanUse::Stream,
             counted,
@@ -77,7 +80,13 @@ impl QueryService {
         let scan = |key| async move { self.reader.scan_rows(asked, &RowsMoment::at(commit), key, columns).await };
         let at_once = if share.is_of_flood() { 1 } else { PARALLEL_SCANS };
         if keys.len() == 1 {
-            let (evidence, scanned) = Box::pin(scan(keys.remove(0))).await?;
+            let key = keys.remove(0);
+            let moment = request.document.and_then(|it| it.moment.get()).filter(|_| commit.is_none());
+            let pinned = moment.and_then(|it| it.archive(key.partition, &table.metric.table.name));
+            let moment = pinned.map_or_else(|| RowsMoment::at(commit), RowsMoment::of_document);
+            let aggregated_by = can_merge(query, counted).then_some(query.prepared.id);
+            let (evidence, scanned) =
+                Box::pin(self.reader.scan_pieces(asked, &moment, key, columns, aggregated_by)).await?;
             return rows.clone().reduce_sole(evidence, scanned, share).await;
         }
         let mut scans = stream::iter(keys).map(scan).buffered(at_once);
@@ -94,21 +103,69 @@ impl QueryService {
     }
 }
 
+/// Do the same rows always give the same aggregates, and can those be merged once the `counted` columns are numbered?
+fn can_merge(query: &BoundQuery, counted: &[usize]) -> bool {
+    let plan = &query.prepared.plan;
+    let is_numbered = |argument: &Expr| {
+        can_be_numbered(argument.data_type())
+            && argument.as_column().is_some_and(|read| counted.contains(&plan.read_columns[read]))
+    };
+    let merges = |call: &PlannedAggregate| {
+        call.function != Function::CountDistinct || call.argument.as_ref().is_some_and(is_numbered)
+    };
+    !query.prepared.summary.depends_on_now
+        && query.own_calendar.is_none()
+        && plan.grouping.as_ref().is_some_and(|grouping| grouping.aggregates.iter().all(merges))
+}
+
 impl RowStream {
     /// As `reduce`, in one piece of work. For one merchant's rows, to change threads costs as much as they do.
     async fn reduce_sole(
         self: Arc<Self>,
         evidence: PartitionEvidence,
-        scanned: Vec<RecordBatch>,
+        scanned: ScannedRows,
         share: &Arc<QueryShare>,
     ) -> Result<StreamedRows, QueryError> {
-        let read_bytes = scanned.iter().map(RecordBatch::get_array_memory_size).sum();
+        let read_bytes = scanned.bytes();
         let rows = on_thread(share, move |limit| {
-            let empty = Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend();
-            let (kept, _) = self.push(empty, scanned, read_bytes, &**limit)?;
+            let (mut kept, _) = self.push(self.nothing(), scanned.batches, read_bytes, &**limit)?;
+            for piece in scanned.pieces {
+                kept = self.merge(kept, piece, read_bytes, &**limit)?;
+            }
             self.finish(kept, read_bytes, &**limit)
         });
         Ok(StreamedRows { evidence: vec![evidence], read_bytes, rows: rows.await?? })
+    }
+
+    fn nothing(&self) -> SuspendedExecution {
+        Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend()
+    }
+
+    fn merge(
+        &self,
+        kept: SuspendedExecution,
+        piece: SegmentPiece,
+        read_bytes: usize,
+        limit: &dyn WorkLimit,
+    ) -> Result<SuspendedExecution, QueryError> {
+        let groups = match piece {
+            SegmentPiece::Known(groups) => groups,
+            SegmentPiece::New(rows, slot) => {
+                let (own, _) = self.push(self.nothing(), vec![rows], read_bytes, limit)?;
+                let groups = self.resumed(own, limit, |execution, context| {
+                    // What stopped work has given must not be kept.
+                    context.allow(WorkStep::Holding(execution.bytes() + execution.final_bytes()))?;
+                    Ok(Arc::new(execution.into_partial()))
+                })?;
+                slot.keep(groups.clone());
+                groups
+            }
+        };
+        self.resumed(kept, limit, |mut execution, context| {
+            execution.merge(&groups, context)?;
+            self.check_memory(execution.bytes(), read_bytes)?;
+            Ok(execution.suspend())
+        })
     }
 
     /// `held_bytes`: what the scans count against `scan_limit`.
@@ -119,7 +176,7 @@ impl RowStream {
         share: &Arc<QueryShare>,
     ) -> Result<StreamedRows, QueryError> {
         let (mut evidence, mut read_bytes, mut needed) = (Vec::new(), 0, BlocksNeeded::More);
-        let mut kept = Execution::new(&self.query.prepared.plan, &self.query.bound, 0).suspend();
+        let mut kept = self.nothing();
         while needed == BlocksNeeded::More
             && let Some((of_partition, rows)) = scans.recv().await.transpose()?
         {

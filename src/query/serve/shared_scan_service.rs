@@ -128,7 +128,6 @@ impl QueryService {
             shows: None,
             since: (self.table_since)(plan.table.id),
             is_broad: plan.is_broad,
-            needs_cold: false,
             accepts_old_cold: false,
             columns: Columns::of(plan.columns.iter().copied()),
         };

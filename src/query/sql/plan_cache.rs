@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arrow::array::ArrayRef;
@@ -38,6 +39,7 @@ use crate::settings::Settings;
 /// A plan with the literals of one text.
 #[derive(Debug)]
 pub struct PreparedQuery {
+    pub id: QueryId,
     /// As it was written, with the values of parameters in their places.
     pub text: Arc<str>,
     pub form: QueryForm,
@@ -47,6 +49,17 @@ pub struct PreparedQuery {
     pub params: Vec<ArrayRef>,
     /// The evaluated constants of the plan, if they do not change with time.
     bound: Option<BoundPlan>,
+}
+
+/// Tells a prepared query from all others of this process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueryId(pub u64);
+
+impl QueryId {
+    fn next() -> Self {
+        static LAST: AtomicU64 = AtomicU64::new(0);
+        Self(LAST.fetch_add(1, Ordering::Relaxed))
+    }
 }
 
 /// What each run would otherwise search the plan's expressions for.
@@ -69,13 +82,13 @@ impl PreparedQuery {
         let context = EvaluationContext::new(&params, 0, plan.table.metric.calendar(calendar)).within(limit);
         // An error here is reported when the query is executed.
         let bound = if plan.depends_on_now() { None } else { plan.bind(&context).ok() };
-        Self { text, form, plan, summary, params, bound }
+        Self { id: QueryId::next(), text, form, plan, summary, params, bound }
     }
 
     /// For a plan that is bound once.
     pub fn of_plan(text: Arc<str>, form: QueryForm, plan: QueryPlan, params: Vec<ArrayRef>) -> Self {
         let SharedPlan { plan, summary, form } = SharedPlan::new(plan, form);
-        Self { text, form, plan, summary, params, bound: None }
+        Self { id: QueryId::next(), text, form, plan, summary, params, bound: None }
     }
 
     pub fn context<'a>(&'a self, catalog: &'a Catalog, now_us: i64) -> EvaluationContext<'a> {

@@ -78,8 +78,12 @@ impl Fold {
 
     /// Is this block in memory?
     pub fn has(&self, name: &BlockKey) -> bool {
+        self.rows_in(name) > 0
+    }
+
+    pub fn rows_in(&self, name: &BlockKey) -> usize {
         let rows = self.windows.get(&name.table).map(|(metric, window)| &self.metrics[*metric].windows[*window].rows);
-        rows.is_some_and(|rows| !rows.slots_of(name.day, &name.key).is_empty())
+        rows.map_or(0, |rows| rows.slots_of(name.day, &name.key).len())
     }
 }
 

@@ -31,6 +31,8 @@ use crate::settings::Settings;
 
 #[path = "history_tests.rs"]
 mod history;
+#[path = "moment_tests.rs"]
+mod moment;
 #[path = "refilling_tests.rs"]
 mod refilling;
 

@@ -15,6 +15,7 @@ use holdfast_model::recent_changes::{OwnerChanges, OwnerStateId};
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
 use holdfast_tiers::cold::{ChangesSinceCold, NewerBlocks};
+use holdfast_tiers::owner_moment::{MomentBlocks, MomentQuery, OwnerMoment};
 use holdfast_tiers::{STATE, SinkName, SinkQuery, SinkRead, TierError};
 
 use super::Partition;
@@ -27,6 +28,18 @@ const BLOCKS_AT_ONCE: usize = 64;
 
 /// More blocks that cold lacks are joined. Those of a single key must not push the kept ones out.
 const APART_BLOCKS: usize = if cfg!(test) { 0 } else { 64 };
+
+/// So few rows of a moment come from memory sooner than from cold.
+const FEW_ROWS: usize = if cfg!(test) { 4 } else { 2_048 };
+/// Of all reads of a moment, since counting waits for it. The sinks serve larger ones, and get only patches for them.
+const MOMENT_ROWS: usize = if cfg!(test) { 64 } else { 1 << 17 };
+
+/// The blocks that the owner gives for one read of a moment.
+struct ChosenBlocks {
+    names: Vec<BlockKey>,
+    /// The record of cold that has all others. `None`: there are no others.
+    beside: Option<Tip>,
+}
 
 fn unavailable(reason: impl Into<String>) -> TierError {
     TierError::Unavailable { tier: STATE, reason: reason.into() }
@@ -102,6 +115,17 @@ impl Partition {
         commit: Option<Commit>,
     ) -> Result<ChangesSinceCold, TierError> {
         self.prepare_answer(None)?;
+        let (than, names) = self.lacked_by_cold(query)?;
+        let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
+        let names = with_rolled_back(names, earlier.as_ref());
+        let is_joined = earlier.is_none() && names.len() > APART_BLOCKS;
+        let state = if is_joined { self.joined_answer(&names)? } else { self.answer(&names, earlier)? };
+        let places = names.into_iter().map(|name| (name.day, name.key)).collect();
+        Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
+    }
+
+    /// Cold's record, and those of the query's blocks that have changed since, in order.
+    fn lacked_by_cold(&self, query: &SinkQuery) -> Result<(Tip, Vec<BlockKey>), TierError> {
         let closed = &self.state.closed;
         let has_late = closed.late().iter().any(|name| name.table == query.table && query.days.contains(&name.day));
         if has_late && closed.missing(&self.catalog).iter().any(|doubt| doubt.concerns(query.keys.as_deref())) {
@@ -114,12 +138,54 @@ impl Partition {
             let has_key = || query.keys.as_ref().is_none_or(|keys| keys.contains(&name.key));
             name.table == query.table && query.days.contains(&name.day) && has_key()
         };
-        let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
-        let names = with_rolled_back(names.filter(is_asked).cloned().collect(), earlier.as_ref());
-        let is_joined = earlier.is_none() && names.len() > APART_BLOCKS;
-        let state = if is_joined { self.joined_answer(&names)? } else { self.answer(&names, earlier)? };
-        let places = names.into_iter().map(|name| (name.day, name.key)).collect();
-        Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
+        Ok((than, with_rolled_back(names.filter(is_asked).cloned().collect(), None)))
+    }
+
+    /// All that a document reads, in one step, so that its figures agree with each other. It gives all or nothing.
+    pub fn moment(&mut self, query: &MomentQuery) -> Result<OwnerMoment, TierError> {
+        self.prepare_answer(None)?;
+        let chosen = query.blocks.iter().map(|query| self.choose_blocks(query)).collect::<Result<Vec<_>, _>>()?;
+        if chosen.iter().map(|it| self.rows_in(&it.names)).sum::<usize>() > MOMENT_ROWS {
+            return Err(unavailable("the partition's owner has too many rows to give them at once"));
+        }
+        let empty = self.answer(&[], None)?;
+        let mut bytes = 0;
+        let mut moment = OwnerMoment::default();
+        for ChosenBlocks { names, beside } in chosen {
+            let encoded = self.state.fold.encode_joined(&names).into_iter();
+            let stored =
+                |(name, rows): (_, Option<_>)| Some((name, StoredBlock { version: Tip::default(), rows: rows? }));
+            let state = SinkRead { blocks: encoded.filter_map(stored).collect(), ..empty.clone() };
+            bytes += state.blocks.iter().map(|(_, block)| block.rows.len()).sum::<usize>();
+            if bytes > self.settings.state_bytes.bytes() {
+                return Err(too_large(self.settings.state_bytes));
+            }
+            moment.blocks.push(match beside {
+                None => MomentBlocks::All(state),
+                Some(than) => {
+                    let places = names.into_iter().map(|name| (name.day, name.key)).collect();
+                    MomentBlocks::SinceCold(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
+                }
+            });
+        }
+        moment.archives = query.tables.iter().map(|table| self.archived_rows(table)).collect::<Result<_, _>>()?;
+        Ok(moment)
+    }
+
+    fn choose_blocks(&self, query: &SinkQuery) -> Result<ChosenBlocks, TierError> {
+        let is_in_memory =
+            self.catalog.is_in_force(query.table) && !self.state.closed.has_days(query.table, &query.days);
+        let all = is_in_memory.then(|| self.state.fold.find(query));
+        let since_cold = || self.lacked_by_cold(query).map(|(than, names)| ChosenBlocks { names, beside: Some(than) });
+        match all {
+            None => since_cold(),
+            Some(names) if self.rows_in(&names) <= FEW_ROWS => Ok(ChosenBlocks { names, beside: None }),
+            Some(names) => Ok(since_cold().unwrap_or(ChosenBlocks { names, beside: None })),
+        }
+    }
+
+    fn rows_in(&self, names: &[BlockKey]) -> usize {
+        names.iter().map(|name| self.state.fold.rows_in(name)).sum()
     }
 
     /// For the batches that end at these places. An error until all are counted.

@@ -25,8 +25,8 @@ use holdfast_net::peers::DirectoryWatch;
 use holdfast_rpc::counted_service::ReadCounted;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_rpc::message::{
-    CaughtUp, CopyState, LimitTrim, PushChunk, ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadReceipts,
-    ReadState,
+    CaughtUp, CopyState, LimitTrim, PushChunk, ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadMoment,
+    ReadReceipts, ReadState,
 };
 use holdfast_runtime::clock::{self, Clock, timed};
 use holdfast_runtime::locks::lock;
@@ -36,6 +36,7 @@ use holdfast_tiers::archive::ArchivedRows;
 use holdfast_tiers::cold::{ChangesSinceCold, Cold};
 use holdfast_tiers::kv::{Kv, seeded};
 use holdfast_tiers::mq::Offset;
+use holdfast_tiers::owner_moment::OwnerMoment;
 use holdfast_tiers::stand_in::active_kv::ActiveKv;
 use holdfast_tiers::{Sink, SinkName, SinkRead, SinkWrite, TierError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -479,6 +480,15 @@ impl Handler<ReadArchive> for PartitionActor {
             Some(commit) => self.core.archived_rows_at(&read.table, commit),
             None => self.core.archived_rows(&read.table),
         }
+    }
+}
+
+impl Handler<ReadMoment> for PartitionActor {
+    type Result = Result<OwnerMoment, TierError>;
+
+    fn handle(&mut self, read: ReadMoment, _: &mut Context<Self>) -> Self::Result {
+        assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
+        self.core.moment(&read.query)
     }
 }
 

@@ -1,4 +1,4 @@
-"""Checks that a merchant's dashboard is computed by its owner, whichever node is asked, and for the same token.
+"""Checks that a merchant's dashboard is computed by its owner, whichever node is asked, for the same token, and of one moment.
 
 python3 -m tests.checks.dashboards.owners target/release/holdfast
 """
@@ -9,6 +9,7 @@ import re
 import signal
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.checks.dashboards.doubts import day, expect
@@ -105,6 +106,24 @@ def check_subscription(server: Server, other: Client) -> None:
         await_figures(events, ["4", "3"])
 
 
+def check_one_moment(server: Server, other: Client) -> None:
+    """Each sale has a new buyer. The first figure comes from the metric, and the second from the rows."""
+
+    def keep_selling() -> None:
+        for sale in range(100, 400):
+            lines = f"id,seller,buyer,at\n{sale},3,buyer {sale},{day(2)}"
+            server.request("POST", "/api/v1/ingest/sales", lines, CSV | OPERATOR)
+
+    sell(server, "99,3,ann")
+    shown = set()
+    with ThreadPoolExecutor(1) as pool:
+        selling = pool.submit(keep_selling)
+        while not selling.done():
+            shown.add(tuple(figures(document(other.request("GET", f"{SHOP}?key=3", headers=OPERATOR)))))
+        selling.result()
+    expect("dashboards whose tiles differ", [it for it in shown if it[0] != it[1]], [])
+
+
 def check_silent_owner(server: Server, other: Client) -> None:
     """It has the tiers, too, so the other node can only say that the tiles have no numbers."""
     server.processes["up"].send_signal(signal.SIGSTOP)
@@ -113,7 +132,8 @@ def check_silent_owner(server: Server, other: Client) -> None:
 
 
 def main() -> None:
-    config = CONFIG + '[query]\ndeadline = "4s"\n'
+    # On a busy machine, too, the owner has time to give its moment.
+    config = CONFIG + '[query]\ndeadline = "4s"\nstate_patience = "1s"\n'
     with tempfile.TemporaryDirectory() as folder, Server(sys.argv[1], Path(folder), config) as server:
         for name, token in [("operator", OPERATOR), ("seller", SELLER)]:
             (server.folder / name).write_text(token["Authorization"].removeprefix("Bearer "))
@@ -125,6 +145,7 @@ def main() -> None:
         sell(server, "1,1,ann", "2,1,ann", "3,1,bob", "4,2,cy")
         check_forwarding(server, other)
         check_subscription(server, other)
+        check_one_moment(server, other)
         check_silent_owner(server, other)
 
 

@@ -31,6 +31,10 @@ pub(super) enum SegmentPart {
     Numbers {
         numbering: u64,
     },
+    /// Some query's aggregates.
+    Piece {
+        slot: u8,
+    },
     Column(usize),
 }
 

@@ -8,6 +8,7 @@
 pub mod cache;
 mod column;
 mod keys;
-mod numbering;
+pub mod numbering;
 pub mod partition_scan;
+pub mod pieces;
 mod segment;

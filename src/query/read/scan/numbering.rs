@@ -1,4 +1,5 @@
-//! Gives a large merchant's texts, such as the ids of its orders and buyers, dense numbers once. Distinct counts then need no hash. Pure.
+//! Gives a large merchant's texts and ints, such as the ids of its orders and buyers, dense numbers once. Distinct counts then need no
+//! hash, and those of two files can be merged. Pure.
 //!
 //! Invariant: within one numbering, texts are equal exactly if their numbers are. Numbers are used only with the numbering that gave them.
 
@@ -7,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::compute::take;
+use arrow::datatypes::{DataType, Int64Type};
 use holdfast_model::id::Key;
 use holdfast_runtime::locks::lock;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,6 +16,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::cache::{EntryKey, RowsCacheLease, SegmentPart};
 use super::segment::{ArchiveSegment, SegmentError};
 use crate::engine::long_texts::LongTexts;
+
+pub fn can_be_numbered(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Utf8 | DataType::Int64)
+}
 
 /// Of one column and merchant. The cache has it while there is room.
 pub(super) struct TextNumbering {
@@ -46,6 +52,10 @@ impl NumberedColumn {
         Self { column, numbering, entry, cache, added_bytes: 0 }
     }
 
+    pub fn numbering_id(&self) -> u64 {
+        self.numbering.id
+    }
+
     /// For the merchant's rows in this segment, which are `all`.
     pub fn numbers(
         &mut self,
@@ -59,8 +69,10 @@ impl NumberedColumn {
         let values = segment.column(self.column, true)?.take(Some(all))?;
         let mut texts = lock(&self.numbering.texts);
         let before = texts.characters();
-        let numbers = values.as_string::<i32>().iter().map(|text| Some(texts.number_of(text?.as_bytes())));
-        let numbers = Arc::new(numbers.collect::<UInt32Array>());
+        let numbers: Arc<UInt32Array> = Arc::new(match values.as_primitive_opt::<Int64Type>() {
+            Some(ints) => ints.iter().map(|int| Some(texts.number_of(&int?.to_le_bytes()))).collect(),
+            None => values.as_string::<i32>().iter().map(|text| Some(texts.number_of(text?.as_bytes()))).collect(),
+        });
         self.added_bytes += texts.characters() - before;
         let bytes = texts.held_bytes();
         drop(texts);

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Int64Type, Schema, SchemaRef};
 use bytes::Bytes;
@@ -20,11 +20,12 @@ use holdfast_tiers::archive::file_bounds::{AskedBounds, times_of};
 use holdfast_tiers::archive::{ArchivedRows, FileError};
 
 use super::cache::RowsCacheLease;
-use super::column::CachedColumn;
 use super::keys::SortedKeys;
 use super::numbering::{self, NumberedColumn};
+use super::pieces::{PieceSlot, SegmentPiece};
 use super::segment::{ArchiveSegment, SegmentError, SegmentSummary};
 use crate::read::blocks::ReadKey;
+use crate::sql::plan_cache::QueryId;
 
 /// Files of the first pass stay for the second, up to this size in all.
 const HELD_BYTES: usize = 16 << 20;
@@ -32,6 +33,8 @@ const HELD_BYTES: usize = 16 << 20;
 const FEW_ROWS: usize = 4_096;
 /// Fewer rows of a merchant are hashed by each query sooner than they are worth a place in the cache.
 const NUMBERED_ROWS: usize = if cfg!(test) { 4 } else { 8_192 };
+/// Fewer rows of a segment are aggregated sooner than their aggregates are merged.
+const PIECE_ROWS: usize = if cfg!(test) { 2 } else { 2_048 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanUse {
@@ -50,6 +53,7 @@ pub struct ScanRequest {
     schema: SchemaRef,
     /// Those of `columns` that may come as numbers.
     counted: Vec<usize>,
+    aggregated_by: Option<QueryId>,
     /// The rows are not shared with the cache.
     is_copied: bool,
     /// As `times_of` gives them: the times that have not expired, and those of them that are asked for.
@@ -78,16 +82,31 @@ impl ScanRequest {
         let stored = table.columns_of_rows();
         let columns = columns.iter().map(|column| stored[*column]).collect();
         let is_copied = used_as == ScanUse::Stream || key.keys.is_some();
-        Self { key, table, columns, schema, counted: Vec::new(), is_copied, kept_times, asked_times }
+        Self {
+            key,
+            table,
+            columns,
+            schema,
+            counted: Vec::new(),
+            aggregated_by: None,
+            is_copied,
+            kept_times,
+            asked_times,
+        }
     }
 
-    /// Of these columns of `rows`, it only matters which values are equal. So one merchant's texts may all come as numbers.
+    /// Of these columns of `rows`, it only matters which values are equal. So one merchant's may all come as numbers.
     pub fn counting(self, rows: &MetricTable, columns: &[usize]) -> Self {
         let is_of_one = matches!(self.key.keys.as_deref(), Some([_]));
-        let texts =
-            columns.iter().filter(|column| is_of_one && *rows.schema.field(**column).data_type() == DataType::Utf8);
+        let is_counted =
+            |column: &&usize| is_of_one && numbering::can_be_numbered(rows.schema.field(**column).data_type());
         let stored = self.table.columns_of_rows();
-        Self { counted: texts.map(|column| stored[*column]).collect(), ..self }
+        Self { counted: columns.iter().filter(is_counted).map(|column| stored[*column]).collect(), ..self }
+    }
+
+    /// This query can merge its aggregates, if the counted columns come as numbers. So one merchant's rows may come as pieces.
+    pub fn aggregated_by(self, query: Option<QueryId>) -> Self {
+        Self { aggregated_by: query.filter(|_| matches!(self.key.keys.as_deref(), Some([_]))), ..self }
     }
 
     /// A condition that rows without a time can meet does not limit the days.
@@ -122,6 +141,8 @@ pub struct PartitionScan {
     has_removals: bool,
     /// By a row's digest: how often it is still to be left out.
     removals: HashMap<u128, u64>,
+    /// Those that the present step has used up.
+    used_removals: Vec<(u128, u64)>,
     /// Their partition keys: by segment, and after the first pass together.
     found_keys: Vec<SortedKeys>,
     removed_keys: SortedKeys,
@@ -133,6 +154,8 @@ pub struct PartitionScan {
     /// Of `batches`.
     schema: SchemaRef,
     batches: Vec<RecordBatch>,
+    pieces: Vec<SegmentPiece>,
+    /// Of both.
     batch_bytes: usize,
 }
 
@@ -151,6 +174,7 @@ impl PartitionScan {
             fetched_bytes: 0,
             has_removals: files.len() < archived.files.len(),
             removals: HashMap::new(),
+            used_removals: Vec::new(),
             found_keys: Vec::new(),
             removed_keys: SortedKeys::default(),
             removed_times: Vec::new(),
@@ -158,6 +182,7 @@ impl PartitionScan {
             numbered: Vec::new(),
             schema: request.schema.clone(),
             batches: Vec::new(),
+            pieces: Vec::new(),
             batch_bytes: 0,
             request,
         }
@@ -196,9 +221,17 @@ impl PartitionScan {
         if attempt(&mut segment, file, |segment| self.read(segment, &summary))?.is_some() {
             return Ok(ScanStep::Continue);
         }
+        for (digest, count) in self.used_removals.drain(..) {
+            *self.removals.entry(digest).or_default() += count;
+        }
         let name = segment.name().clone();
         self.chosen.push((segment, summary));
         Ok(ScanStep::Fetch(name))
+    }
+
+    /// Once it is done.
+    pub fn into_pieces(self) -> Vec<SegmentPiece> {
+        self.pieces
     }
 
     /// The first pass. `None`: the segment has nothing that is asked for.
@@ -244,32 +277,48 @@ impl PartitionScan {
     /// The second pass. Here and below, `None` stands for all rows of the segment.
     fn read(&mut self, segment: &mut ArchiveSegment, summary: &SegmentSummary) -> Result<(), SegmentError> {
         let count = |rows: &Option<UInt32Array>| rows.as_ref().map_or(summary.count as usize, UInt32Array::len);
+        self.used_removals.clear();
         let of_keys = self.of_keys(segment, summary)?;
         let mut rows = of_keys.clone();
         if count(&rows) > 0 {
             rows = self.of_times(segment, summary, rows)?;
         }
+        if count(&rows) > 0 {
+            rows = self.netted(segment, summary, rows)?;
+        }
         if count(&rows) == 0 {
             return Ok(());
         }
-        // Before removals are used up, since this may need the file.
-        let whole = |column: &usize| {
-            let numbered = self.numbered.iter_mut().find(|it| it.column == *column);
-            Ok(match numbered.zip(of_keys.clone()) {
-                Some((numbered, rows)) => WholeColumn::Numbers { numbers: numbered.numbers(segment, &rows)?, rows },
-                None => WholeColumn::Values(segment.column(*column, self.request.is_copied)?),
-            })
-        };
-        let columns = self.request.columns.iter().map(whole).collect::<Result<Vec<_>, SegmentError>>()?;
-        let rows = self.netted(segment, summary, rows)?;
-        if count(&rows) > 0 {
-            let columns = columns.iter().map(|column| column.take(rows.as_ref())).collect::<Result<_, _>>()?;
-            let options = RecordBatchOptions::new().with_row_count(Some(count(&rows)));
-            let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options)?;
-            self.batch_bytes += batch.get_array_memory_size();
-            self.batches.push(batch);
+        let slot = of_keys.as_ref().zip(rows.as_ref()).and_then(|(all, live)| self.piece_slot(segment, all, live));
+        if let Some(known) = slot.as_ref().and_then(PieceSlot::known) {
+            self.batch_bytes += known.bytes();
+            self.pieces.push(SegmentPiece::Known(known));
+            return Ok(());
+        }
+        let taken =
+            |column: &usize| match self.numbered.iter_mut().find(|it| it.column == *column).zip(of_keys.as_ref()) {
+                Some((numbered, all)) => {
+                    numbering::of_rows(&*numbered.numbers(segment, all)?, all, rows.as_ref().unwrap_or(all))
+                }
+                None => Ok(segment.column(*column, self.request.is_copied)?.take(rows.as_ref())?),
+            };
+        let columns = self.request.columns.iter().map(taken).collect::<Result<_, SegmentError>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(count(&rows)));
+        let batch = RecordBatch::try_new_with_options(self.schema.clone(), columns, &options)?;
+        self.batch_bytes += batch.get_array_memory_size();
+        match slot {
+            Some(slot) => self.pieces.push(SegmentPiece::New(batch, slot)),
+            None => self.batches.push(batch),
         }
         Ok(())
+    }
+
+    /// `all`: the merchant's rows. `None`: the live ones come as they are.
+    fn piece_slot(&self, segment: &ArchiveSegment, all: &UInt32Array, live: &UInt32Array) -> Option<PieceSlot> {
+        let can_merge = self.numbered.len() == self.request.counted.len();
+        let QueryId(query) = self.request.aggregated_by.filter(|_| can_merge && live.len() >= PIECE_ROWS)?;
+        let ids: Vec<_> = self.numbered.iter().map(NumberedColumn::numbering_id).chain([query]).collect();
+        Some(PieceSlot::new(segment, &ids, all.value(0), live))
     }
 
     fn of_keys(&self, segment: &mut ArchiveSegment, summary: &SegmentSummary) -> Selection {
@@ -330,6 +379,7 @@ impl PartitionScan {
         let Some(left) = self.removals.get_mut(&digest) else { return 0 };
         let used = most.min(*left);
         *left -= used;
+        self.used_removals.push((digest, used));
         if *left == 0 {
             self.removals.remove(&digest);
         }
@@ -344,25 +394,6 @@ impl PartitionScan {
         match self.keys.is_some() && batches.len() > 1 && count < FEW_ROWS {
             true => concat_batches(&self.schema, &batches).map_or(batches, |joined| vec![joined]),
             false => batches,
-        }
-    }
-}
-
-/// What a scan takes some rows of.
-enum WholeColumn {
-    Values(Arc<CachedColumn>),
-    /// One for each of these rows.
-    Numbers {
-        numbers: Arc<UInt32Array>,
-        rows: UInt32Array,
-    },
-}
-
-impl WholeColumn {
-    fn take(&self, some: Option<&UInt32Array>) -> Result<ArrayRef, SegmentError> {
-        match self {
-            Self::Values(values) => Ok(values.take(some)?),
-            Self::Numbers { numbers, rows } => numbering::of_rows(numbers, rows, some.unwrap_or(rows)),
         }
     }
 }

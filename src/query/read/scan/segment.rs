@@ -30,6 +30,8 @@ use super::keys::{RowsByKey, SortedKeys};
 const WHOLE_ARCHIVE: &[u8] = b"/";
 /// A run of waiting batches ends with so many rows. New rows change only the last run.
 const RUN_ROWS: u32 = 4_096;
+/// To decode a batch takes at least as long as so many rows.
+const BATCH_ROWS: u32 = 256;
 
 #[derive(Debug, Error)]
 pub(super) enum SegmentError {
@@ -105,7 +107,7 @@ impl ArchiveSegment {
         let files = files.iter().map(|&name| segment(name.as_bytes(), Origin::File(name.clone())));
         let mut count = 0;
         let ends_run = |batch: &EncodedRows| {
-            count = if count < RUN_ROWS { count + batch.count } else { batch.count };
+            count = batch.count.max(BATCH_ROWS) + if count < RUN_ROWS { count } else { 0 };
             count >= RUN_ROWS
         };
         let waiting = rows.waiting.split_inclusive(ends_run).map(|run| {

@@ -104,7 +104,7 @@ impl<'a> CallState<'a> {
     pub fn merge(&mut self, other: Self, ids: &[u32], groups: usize) -> Result<(), QueryError> {
         self.resize(groups);
         match (self, other) {
-            (Self::Plain(own), Self::Plain(other)) => own.merge(other, ids, groups)?,
+            (Self::Plain(own), Self::Plain(other)) => own.merge(&other, ids, groups)?,
             (Self::Percentile(own), Self::Percentile(other)) => own.merge(other, ids),
             (Self::Dispersion { totals, .. }, Self::Dispersion { totals: other, .. }) => totals.merge(&other, ids),
             (Self::Bits(own, fold), Self::Bits(other, _)) => {

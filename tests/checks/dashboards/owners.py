@@ -1,4 +1,4 @@
-"""Checks that a merchant's dashboard is computed by its owner, whichever node is asked, for the same token, and of one moment.
+"""Checks that a merchant's dashboard is computed by its owner, at one moment, and for the token that any node got.
 
 python3 -m tests.checks.dashboards.owners target/release/holdfast
 """

@@ -9,17 +9,18 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::SinkQuery;
+use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, NewerBlocks};
 use holdfast_tiers::owner_moment::{MomentBlocks, MomentQuery, OwnerMoment};
 use tokio::time::{sleep, timeout};
 
 use super::blocks::ReadKey;
-use super::cold_reading::{ColdReading, ColdStep};
+use super::cold_reading::ColdAnswer;
 use super::commit_read_service::{of_current_cold, of_state};
 use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
 use super::scan_service::PinnedArchive;
 
-/// An owner is busy while it reads the earlier state of a late change.
+/// An owner is busy while it reads the earlier state of a late change. Any other read would wait for that, too.
 const PAUSES: Backoff = Backoff { first: Millis(2), most: Millis(50) };
 
 /// What a document will read of one partition, each once.
@@ -49,7 +50,8 @@ impl DocumentMoment {
         let asked = async {
             let mut attempts = 0;
             loop {
-                match reader.owners.moment(partition, query.clone()).await {
+                let moment = reader.owners.moment(partition, query.clone());
+                match timeout(reader.settings.state_patience.duration(), moment).await.ok()? {
                     Err(error) if error.is_busy_owner() => attempts += 1,
                     answer => return answer.ok(),
                 }
@@ -57,7 +59,7 @@ impl DocumentMoment {
             }
         };
         let OwnerMoment { blocks, archives } =
-            timeout(reader.settings.state_patience.duration(), asked).await.ok()??;
+            timeout(reader.settings.state_deadline.duration(), asked).await.ok()??;
         let archives = archives.into_iter().map(|archived| Arc::new(PinnedArchive { archived, cache: cache.clone() }));
         Some(Self {
             partition,
@@ -77,14 +79,42 @@ impl DocumentMoment {
         key: &ReadKey,
         requirement: ReadRequirement,
     ) -> Option<PartitionRead> {
-        let changes = match self.blocks.get(key)?.clone() {
-            MomentBlocks::All(state) => return of_state(key, state),
-            MomentBlocks::SinceCold(changes) => changes,
-        };
-        let mut reading = ColdReading::new(query_of(key), requirement.columns);
-        let ColdStep::Read(query) = reading.on_changes(Ok(changes)) else { return None };
-        let read = timeout(reader.settings.state_deadline.duration(), reader.cold.read(key.partition, query.clone()));
-        let ColdStep::Done(answer) = reading.on_read(&query, read.await.ok()?) else { return None };
-        of_current_cold(key, requirement, answer.ok()?)
+        match self.blocks.get(key)?.clone() {
+            MomentBlocks::All(state) => of_state(key, state),
+            MomentBlocks::SinceCold(changes) => {
+                let answer = with_cold(reader, key, requirement.columns, changes);
+                of_current_cold(
+                    key,
+                    requirement,
+                    timeout(reader.settings.state_deadline.duration(), answer).await.ok()??,
+                )
+            }
+        }
     }
+}
+
+async fn with_cold(
+    reader: &BlockReader,
+    key: &ReadKey,
+    columns: Columns,
+    mut changes: ChangesSinceCold,
+) -> Option<ColdAnswer> {
+    let read = async |newer: &NewerBlocks| {
+        let query = ColdQuery { blocks: query_of(key), columns, newer: Some(newer.clone()) };
+        let ColdRead { record, rows } = reader.cold.read(key.partition, query).await.ok()?;
+        Some((record?, rows))
+    };
+    let (mut cold, mut rows) = read(&changes.newer).await?;
+    if cold.version != changes.newer.than && changes.complete(&cold) {
+        changes.newer.than = cold.version;
+        (cold, rows) = read(&changes.newer).await?;
+    }
+    Some(ColdAnswer {
+        record: changes.state.record?,
+        rows,
+        written_by: cold.version.epoch,
+        newer: changes.state.blocks,
+        is_current: cold.version == changes.newer.than,
+        is_owner_busy: false,
+    })
 }

@@ -49,7 +49,7 @@ use futures::future::BoxFuture;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{Key, PartitionId, Tip};
-use holdfast_model::quality::Record;
+use holdfast_model::quality::{Record, state_of};
 use serde::{Deserialize, Serialize};
 
 use super::{SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
@@ -182,4 +182,16 @@ pub struct ChangesSinceCold {
     pub state: SinkRead,
     /// All changed blocks.
     pub newer: NewerBlocks,
+}
+
+impl ChangesSinceCold {
+    /// Do they complete cold's blocks under this record? They do if it closes an emission that was under way: what has changed since
+    /// that began has changed since the record before it, too.
+    pub fn complete(&self, cold: &Record) -> bool {
+        let was_under_way = |own: &Arc<Record>| {
+            cold.version.epoch == own.version.epoch && state_of(cold.version) <= state_of(own.version)
+        };
+        let follows = cold.base <= self.newer.than && self.newer.than < cold.version;
+        cold.version == self.newer.than || follows && self.state.record.as_ref().is_some_and(was_under_way)
+    }
 }

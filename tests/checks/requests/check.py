@@ -46,8 +46,8 @@ class Asked:
 
 
 class ShopCheck:
-    def __init__(self, seed: int) -> None:
-        self.seed, self.tally = seed, Tally()
+    def __init__(self, seed: int, factors: list[str]) -> None:
+        self.seed, self.tally, self.factors = seed, Tally(), factors
         self.shop = Shop(seed, datetime.now(UTC))
         self.definitions = Definitions(self.shop, seed)
         self.dice = random.Random(f"requests {seed}")
@@ -101,7 +101,7 @@ class ShopCheck:
             self.count(it)
 
     def run(self, binary: Path, count: int) -> None:
-        config = configuration(self.shop, self.definitions) + self.twins.dashboards() + SECRETS + MONTHLY
+        config = configuration(self.shop, self.definitions, self.factors) + self.twins.dashboards() + SECRETS + MONTHLY
         with tempfile.TemporaryDirectory() as folder, Cluster(binary, Path(folder), config) as cluster:
             cluster.start()
             cluster.load(self.shop.tables)
@@ -123,11 +123,11 @@ class ShopCheck:
             self.tally.count("wrong", error.cause, f"seed {self.seed}: {error}")
 
 
-def check_shop(binary: Path, count: int, seed: int) -> Tally:
+def check_shop(binary: Path, count: int, factors: list[str], seed: int) -> Tally:
     # The system's rules of time zones may be older than those of this environment, and holdfast's.
     environment()
     zoneinfo.reset_tzpath([])
-    check = ShopCheck(seed)
+    check = ShopCheck(seed, factors)
     check.run(binary, count)
     return check.tally
 
@@ -140,14 +140,16 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0, help="of the first shop; five in a row have all kinds of money")
     parser.add_argument("--jobs", type=int, default=1, help="shops at once")
     parser.add_argument("--unanswered", type=float, default=2, help="at most so many per cent are doubted or refused")
+    parser.add_argument("--factors", action="store_true", help="the shops say which fractions are no exchange rates")
     parser.add_argument("--examples", action="store_true", help="also of what is doubted or refused")
     arguments = parser.parse_args()
     environment()
     count = min(arguments.per_shop, arguments.requests)
     seeds = range(arguments.seed, arguments.seed - arguments.requests // -count)
+    factors = ["kg", "effort"] if arguments.factors else []
     tally = Tally()
     with ProcessPoolExecutor(arguments.jobs) as pool:
-        for own in pool.map(partial(check_shop, arguments.binary, count), seeds):
+        for own in pool.map(partial(check_shop, arguments.binary, count, factors), seeds):
             tally.add(own)
     for (verdict, cause), examples in sorted(tally.examples.items()):
         for example in examples if verdict == "wrong" or arguments.examples else []:

@@ -26,7 +26,7 @@ def section(heading: str, keys: Json) -> str:
     return f"{heading}\n" + "".join(f"{key} = {toml(value)}\n" for key, value in keys.items() if value is not None)
 
 
-def configuration(shop: Shop, definitions: Definitions) -> str:
+def configuration(shop: Shop, definitions: Definitions, factors: list[str]) -> str:
     money = shop.money
     sections = [section("[cluster]", {"partitions": 2, "timezone": shop.zone})]
     for name, rows in shop.tables.items():
@@ -38,6 +38,7 @@ def configuration(shop: Shop, definitions: Definitions) -> str:
     keys = {
         "currency": money.currency,
         "amounts": ["amount", "discount", "price", "fee"] if money.lists_amounts else None,
+        "factors": factors or None,
         "minor_units": ["cents"] if money.has_minor_units else None,
         "rates": "rates" if money.has_rates else None,
     }

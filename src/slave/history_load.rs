@@ -92,8 +92,13 @@ impl NewHistory {
         if let Some(until_ms) = until_ms.filter(|until_ms| self.is_unwritten && now_ms < *until_ms) {
             (self.until_ms, self.expected_until_ms) = (Some(until_ms), now_ms + TURN_MS);
         } else if self.omitted_changes >= MANY_BLOCKS {
-            self.until_ms.get_or_insert(now_ms + PAUSE_MS);
+            self.await_pause(now_ms);
         }
+    }
+
+    /// Cold is to get what it lacks once the load pauses.
+    pub fn await_pause(&mut self, now_ms: i64) {
+        self.until_ms.get_or_insert(now_ms + PAUSE_MS);
     }
 
     pub fn is_loading(&self, now_ms: i64) -> bool {

@@ -114,6 +114,20 @@ impl ClosedDays {
         files.map(|file| file.days()).any(|ours| ours.start <= *days.end() && *days.start() < ours.end)
     }
 
+    /// Of all files. A block that has left memory twice may count twice.
+    pub fn rows(&self) -> u64 {
+        self.tables.values().flat_map(|tree| tree.runs()).map(|run| run.rows()).sum()
+    }
+
+    /// About how many of them are of the days of these blocks.
+    pub fn rows_of_the_days(&self, names: &BTreeSet<BlockKey>) -> u64 {
+        let of_table = |table: MetricTableId, runs: &[StateRun]| {
+            let days: BTreeSet<Day> = names.iter().filter(|name| name.table == table).map(|name| name.day).collect();
+            runs.iter().flat_map(|run| &run.files).map(|file| file.rows_of(&days)).sum::<u64>()
+        };
+        self.tables.iter().map(|(table, tree)| of_table(*table, tree.runs())).sum()
+    }
+
     /// A block changed. Gives whether it is whole. `are_ours`: this owner has written to all sinks, so they show nothing that
     /// it has not counted.
     pub fn changed(&mut self, changed: &ChangedBlock, are_ours: bool) -> bool {

@@ -5,6 +5,7 @@
 //!
 //! Invariant: whoever needs a block reads one page of a file, or none.
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -129,6 +130,12 @@ impl StateFile {
     pub fn pages(&self) -> impl Iterator<Item = (StatePage, RangeInclusive<Day>)> {
         let last = |number: usize| self.pages.get(number + 1).map_or(&self.last, |(next, _)| next).0;
         self.pages.iter().enumerate().map(move |(number, ((first, _), _))| (self.page(number), *first..=last(number)))
+    }
+
+    /// About: by the share of its pages that may have one of these days.
+    pub fn rows_of(&self, days: &BTreeSet<Day>) -> u64 {
+        let pages = self.pages().filter(|(_, own)| days.range(own.clone()).next().is_some()).count();
+        u64::from(self.rows) * pages as u64 / self.pages.len().max(1) as u64
     }
 
     pub fn days(&self) -> Range<Day> {

@@ -2,12 +2,16 @@
 //!
 //! Invariant: a block that memory has in a later form is not replaced by one from a file.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use holdfast_model::block::{BlockKey, StoredBlock};
+use holdfast_model::block::BlockKey;
 use holdfast_model::omitted_days::OmittedDays;
-use holdfast_tiers::SinkWrite;
 
 use super::{EmissionPacer, InFlight, SinkWriter, WriteOutcome};
+
+/// Of one partition, before the sink must get their blocks.
+const MOST_SKIPPED_KEYS: usize = 1 << 14;
 
 impl SinkWriter {
     /// Writes every block again, so that all others are obsolete. `blocks`: those in memory.
@@ -15,6 +19,30 @@ impl SinkWriter {
         (self.inherited, self.base, self.shown, self.lacks_any) = (None, None, None, true);
         self.patches.end_all();
         self.dirty.extend(blocks);
+    }
+
+    /// May blocks leave memory that the sink lacks?
+    pub fn can_skip(&self) -> bool {
+        self.shown.is_some() && self.skipped_keys.len() < MOST_SKIPPED_KEYS
+    }
+
+    /// These blocks have left memory. If the sink lacks some, its next emission is one of all blocks.
+    pub fn on_closed(&mut self, names: &BTreeSet<BlockKey>) {
+        for name in names.iter().filter(|name| self.dirty.remove(name)) {
+            self.skipped_keys.insert(name.key.clone());
+            self.lacks_any = true;
+        }
+    }
+
+    pub fn has_skipped(&self) -> bool {
+        !self.skipped_keys.is_empty()
+    }
+
+    /// Prepares that emission. `blocks`: those in memory. Until it ends, queries about other keys still join the sink's record.
+    pub fn write_skipped(&mut self, blocks: impl IntoIterator<Item = BlockKey>) {
+        let shown = self.shown;
+        self.write_all(blocks);
+        self.shown = shown;
     }
 
     /// Is the next emission one of all blocks?
@@ -54,19 +82,22 @@ impl SinkWriter {
         matches!(&self.in_flight, InFlight::Writing(flight) if flight.lacks_closed)
     }
 
-    /// Goes on with blocks that are not in memory. `None`: there are no more.
+    /// Does the emission under way need this block from a file? Not if memory has it in a later form.
+    pub fn needs_from_file(&self, name: &BlockKey) -> bool {
+        let is_in_memory = matches!(&self.in_flight, InFlight::Writing(flight) if flight.names.contains(name));
+        !is_in_memory && !self.omitted.include(name)
+    }
+
+    /// Goes on with blocks that it needs from files. `None`: there are no more.
     pub fn write_closed(&mut self, blocks: Option<Vec<(BlockKey, Bytes)>>) -> WriteOutcome {
         let InFlight::Writing(flight) = &mut self.in_flight else { panic!("only an emission asks for them") };
         flight.lacks_closed = blocks.is_some();
-        if let Some(mut blocks) = blocks {
-            // Memory has them in a later form.
-            blocks.retain(|(name, _)| !flight.names.contains(name) && !self.omitted.include(name));
-            if blocks.is_empty() {
-                return WriteOutcome::ReadClosed;
-            }
-            let version = flight.record.version;
-            let blocks = blocks.into_iter().map(|(name, rows)| (name, StoredBlock { version, rows })).collect();
-            flight.rest.push_front(SinkWrite { blocks, ..SinkWrite::default() });
+        flight.closed.add(blocks.unwrap_or_default(), flight.record.version);
+        if flight.lacks_closed && !flight.closed.is_full() {
+            return WriteOutcome::ReadClosed;
+        }
+        if let Some(write) = flight.closed.take() {
+            flight.rest.push_front(write);
         }
         WriteOutcome::Write(flight.next(self.epoch, &mut self.number).expect("the record is still to come"))
     }

@@ -32,6 +32,37 @@ pub struct InFlightWrite {
     pub has_closed: bool,
     /// Some of them are still to be read.
     pub lacks_closed: bool,
+    pub closed: ClosedBatch,
+}
+
+/// Blocks from files that wait for more. Files are read by pages, and a write for each would have cold rewrite its last file each time.
+#[derive(Debug)]
+pub struct ClosedBatch {
+    blocks: Vec<(BlockKey, StoredBlock)>,
+    bytes: usize,
+    most_bytes: usize,
+}
+
+impl ClosedBatch {
+    pub fn new(most_bytes: usize) -> Self {
+        Self { blocks: Vec::new(), bytes: 0, most_bytes }
+    }
+
+    pub fn add(&mut self, blocks: Vec<(BlockKey, Bytes)>, version: Tip) {
+        self.bytes += blocks.iter().map(|(_, rows)| rows.len()).sum::<usize>();
+        self.blocks.extend(blocks.into_iter().map(|(name, rows)| (name, StoredBlock { version, rows })));
+    }
+
+    /// At half, since the next page comes on top.
+    pub fn is_full(&self) -> bool {
+        self.bytes > self.most_bytes / 2
+    }
+
+    pub fn take(&mut self) -> Option<SinkWrite> {
+        self.bytes = 0;
+        (!self.blocks.is_empty())
+            .then(|| SinkWrite { blocks: std::mem::take(&mut self.blocks), ..SinkWrite::default() })
+    }
 }
 
 impl InFlightWrite {

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 use holdfast_model::applied::Applied;
 use holdfast_model::block::{BlockKey, MetricTableId};
-use holdfast_model::id::{Epoch, SourceId, Tip};
+use holdfast_model::id::{Epoch, Key, SourceId, Tip};
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{EMISSION_BITS, Record};
 use holdfast_model::units::Millis;
@@ -36,7 +36,7 @@ pub use events::{
     EmissionInput, EmissionReport, OwnerState, PendingWork, QualityStatement, SinkCheckpoint, WriteOutcome,
 };
 use heartbeat::Heartbeat;
-use in_flight_write::{InFlightWrite, cut};
+use in_flight_write::{ClosedBatch, InFlightWrite, cut};
 use pacer::{EmissionCost, EmissionPacer};
 use patch_chains::PatchChains;
 
@@ -87,6 +87,8 @@ pub struct SinkWriter {
     base: Option<Tip>,
     /// The sink may lack any block. So it gets all, also those that are not in memory.
     lacks_any: bool,
+    /// Partition keys with dirty blocks that have left memory. Only an emission of all blocks brings those.
+    skipped_keys: BTreeSet<Key>,
     /// Metrics of which the sink may have blocks of an earlier time.
     anew: Vec<MetricTableId>,
     /// The last record written.
@@ -139,6 +141,7 @@ impl SinkWriter {
             inherited: None,
             base: None,
             lacks_any: true,
+            skipped_keys: BTreeSet::new(),
             anew: Vec::new(),
             written: None,
             shown: None,
@@ -154,8 +157,12 @@ impl SinkWriter {
         }
     }
 
-    /// The blocks that the sink does not have in their present form, and the record that it has. `None`: it may lack more.
-    pub fn lacks(&self) -> Option<(Tip, impl Iterator<Item = &BlockKey>)> {
+    /// The blocks that the sink does not have in their present form, and the record that it has. `None`: it may lack more of `keys`,
+    /// or of all keys if none are given.
+    pub fn lacks(&self, keys: Option<&[Key]>) -> Option<(Tip, impl Iterator<Item = &BlockKey> + use<'_>)> {
+        if self.has_skipped() && keys.is_none_or(|keys| keys.iter().any(|key| self.skipped_keys.contains(key))) {
+            return None;
+        }
         let under_way = match &self.in_flight {
             InFlight::Writing(flight) => Some(&flight.names),
             _ => None,
@@ -308,7 +315,7 @@ impl SinkWriter {
         let has_aged = written.as_of_ms < quality.as_of_ms || !self.unannounced.is_empty();
         let is_heartbeat_due =
             self.last_ms.is_none_or(|last| now_ms >= self.heartbeat.due_ms(last, quality.as_of_ms - written.as_of_ms));
-        !self.dirty.is_empty() && !is_withheld || has_aged && (is_heartbeat_due || force)
+        (!self.dirty.is_empty() || self.has_skipped()) && !is_withheld || has_aged && (is_heartbeat_due || force)
     }
 
     /// Begins an emission of everything that the sink lacks; gives its first write.
@@ -363,6 +370,7 @@ impl SinkWriter {
             is_all,
             has_closed,
             lacks_closed: has_closed,
+            closed: ClosedBatch::new(most_bytes),
         };
         let write = flight.next(self.epoch, &mut self.number).expect("there is at least one write");
         self.in_flight = InFlight::Writing(Box::new(flight));
@@ -418,6 +426,9 @@ impl SinkWriter {
         self.retry.succeeded();
         self.trouble = None;
         self.anew.clear();
+        if flight.is_all {
+            self.skipped_keys.clear();
+        }
         // The first emission writes every block, which happens once. Its cost does not slow down the next: after a move, answers have
         // waited long enough.
         let is_first = self.written.is_none();
@@ -452,7 +463,7 @@ impl SinkWriter {
                 let Some(written) = &self.written else {
                     return (pending.as_of_ms != 0 || pending.is_withheld).then_some(not_before_ms);
                 };
-                let has_changed = !self.dirty.is_empty() || pending.has_new_rows;
+                let has_changed = !self.dirty.is_empty() || self.has_skipped() || pending.has_new_rows;
                 if has_changed && !pending.is_withheld {
                     return Some(not_before_ms);
                 }

@@ -21,6 +21,7 @@ impl SinkWriter {
             inherited: None,
             base: None,
             lacks_any: true,
+            skipped_keys: BTreeSet::new(),
             anew: Vec::new(),
             written: None,
             shown: None,

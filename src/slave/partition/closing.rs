@@ -31,6 +31,9 @@ const TURN_GROWTH: usize = 8;
 const MOST_WAIT_MS: i64 = 10_000;
 /// The same in a large load. On a starved machine all partitions would else go on at once, and slow their writes further.
 const MOST_TURN_MS: i64 = 60_000;
+/// A load by merchant changes all of cold's files with each emission. Once it has rewritten them so many times, its days leave memory
+/// without cold, which gets all blocks when the load pauses. That costs about as much again.
+const MOST_REWRITES: u64 = 2;
 
 /// When days leave memory, and whether counting waits for that.
 #[derive(Debug, Default)]
@@ -50,6 +53,10 @@ pub struct Closing {
     pub holds_counting: bool,
     /// Sinks whose next emission is to make room.
     hurried: [bool; SINKS.len()],
+    /// About so many earlier rows cold has written again, in an unbroken series of emissions that made room.
+    rewritten_rows: u64,
+    /// Until cold's next emission, blocks leave memory without it.
+    skips_cold: bool,
 }
 
 impl Closing {
@@ -58,6 +65,12 @@ impl Closing {
         self.is_due |= std::mem::take(&mut self.hurried[sink as usize]) || sink == SinkName::Cold;
         if sink == SinkName::Cold {
             self.returned_rows = 0;
+        }
+    }
+
+    pub fn on_cold_begun(&mut self) {
+        if std::mem::take(&mut self.skips_cold) || !self.hurried[SinkName::Cold as usize] {
+            self.rewritten_rows = 0;
         }
     }
 }
@@ -100,7 +113,7 @@ impl Partition {
         tasks.extend(self.state.closed.next_read(now_ms).map(FileTask::FindStates));
         self.remove_closed(now_ms, tasks);
         self.notice_growth(now_ms);
-        self.make_room();
+        self.make_room(now_ms);
         let closed = self.days_to_close(now_ms);
         let deleted_keys = self.removed_keys();
         let names = (&*self.catalog, &mut self.file_names);
@@ -160,7 +173,7 @@ impl Partition {
         self.phase.counts() && (self.closing.holds_counting || self.waiting.is_some())
     }
 
-    fn make_room(&mut self) {
+    fn make_room(&mut self, now_ms: i64) {
         // The rest of a read follows its lookups.
         if self.closing.holds_counting && self.waiting.is_some() {
             return;
@@ -174,10 +187,33 @@ impl Partition {
         self.uncollected = true;
         self.collect();
         self.sinks.iter_mut().for_each(|sink| sink.drop_omitted(|name| self.state.fold.has(name)));
-        self.closing.hurried = self.sinks.each_ref().map(|sink| !sink.dirty().is_empty());
-        self.sinks.iter_mut().filter(|sink| !sink.dirty().is_empty()).for_each(SinkWriter::skip_pause);
+        self.choose_whether_to_skip_cold(now_ms);
+        for name in SINKS {
+            let is_hurried = !self.is_skipped(name) && !self.sinks[name as usize].dirty().is_empty();
+            self.closing.hurried[name as usize] = is_hurried;
+            if is_hurried {
+                self.sinks[name as usize].skip_pause();
+            }
+        }
         self.closing.needs_room = false;
         self.closing.is_due |= !self.closing.hurried.contains(&true);
+    }
+
+    fn choose_whether_to_skip_cold(&mut self, now_ms: i64) {
+        let (cold, closed, closing) = (&self.sinks[SinkName::Cold as usize], &self.state.closed, &mut self.closing);
+        // What lost files had, only cold still has.
+        let may_skip = self.history.is_loading(now_ms) && closed.lost().is_empty() && cold.can_skip();
+        closing.skips_cold = may_skip && (closing.skips_cold || closing.rewritten_rows > MOST_REWRITES * closed.rows());
+        if closing.skips_cold {
+            closing.returned_rows = 0;
+            self.history.await_pause(now_ms);
+        } else {
+            closing.rewritten_rows += closed.rows_of_the_days(cold.dirty());
+        }
+    }
+
+    fn is_skipped(&self, sink: SinkName) -> bool {
+        sink == SinkName::Cold && self.closing.skips_cold && self.sinks[sink as usize].can_skip()
     }
 
     /// Counting does not wait for a sink that has failed, and only once for one that hangs.
@@ -230,7 +266,8 @@ impl Partition {
 
     /// Does a sink or a refill need this block from memory?
     fn is_needed(&self, name: &BlockKey) -> bool {
-        self.sinks.iter().any(|sink| sink.needs(name)) || self.state.refills.has(name)
+        let needs_it = |sink: SinkName| !self.is_skipped(sink) && self.sinks[sink as usize].needs(name);
+        SINKS.into_iter().any(needs_it) || self.state.refills.has(name)
     }
 
     pub(super) fn on_states_made(&mut self, now_ms: i64, name: &str, result: Result<StateRun, FileError>) {
@@ -242,6 +279,7 @@ impl Partition {
             let places: Vec<BlockPlace> = closed.iter().map(|name| (name.day, name.key.clone())).collect();
             self.state.fold.take_out(table, places.iter());
             self.state.closed.closed(&closed);
+            self.sinks[SinkName::Cold as usize].on_closed(&closed);
             // There may be more.
             self.closing.is_due = true;
         }

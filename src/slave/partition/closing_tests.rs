@@ -31,6 +31,8 @@ use crate::settings::Settings;
 
 #[path = "history_tests.rs"]
 mod history;
+#[path = "merchant_load_tests.rs"]
+mod merchant_load;
 #[path = "moment_tests.rs"]
 mod moment;
 #[path = "refilling_tests.rs"]
@@ -55,6 +57,7 @@ struct World {
     found: usize,
     /// The most rows that were in memory.
     peak: usize,
+    cold_emissions: usize,
     load: HistoryLoad,
 }
 
@@ -83,6 +86,7 @@ impl World {
             closed: 0,
             found: 0,
             peak: 0,
+            cold_emissions: 0,
             load: HistoryLoad::default(),
             catalog,
         };
@@ -122,6 +126,7 @@ impl World {
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
             Effect::Write(name, mut write) => {
                 if name == SinkName::Cold {
+                    self.cold_emissions += usize::from(write.record.is_some());
                     write.blocks =
                         write.blocks.iter().flat_map(|(name, block)| self.split(name.table, block)).collect();
                 }

@@ -174,6 +174,10 @@ impl Partition {
         for (name, quality) in due {
             let (sink, are_joined, mut joined) = (&mut self.sinks[*name as usize], *name == SinkName::Cold, None);
             if are_joined {
+                self.closing.on_cold_begun();
+                if sink.has_skipped() {
+                    sink.write_skipped(self.state.whole_blocks());
+                }
                 joined = single.is_some().then(|| HashMap::from_iter(self.state.fold.encode_joined(sink.dirty())));
                 self.history.on_cold_begun(Some(&self.state.applied).filter(|_| !self.state.closed.has_waiting(1)));
             }
@@ -196,7 +200,7 @@ impl Partition {
     fn pace_load(&mut self, now_ms: i64) {
         let [hot, cache, cold] = &mut self.sinks;
         cold.pacer().set_deadline(self.history.load_ends_ms());
-        let is_first = cold.lacks().is_none() && self.state.closed.is_empty() && self.loss.is_none();
+        let is_first = cold.lacks(None).is_none() && self.state.closed.is_empty() && self.loss.is_none();
         // A cold tier that fails holds nothing up.
         if is_first && self.history.is_loading(now_ms) && cold.is_owned() && !cold.is_failing() {
             cold.skip_pause();
@@ -396,7 +400,7 @@ impl Partition {
         match (reason, result) {
             (StatesFor::Sink(name), Ok(ReadStates { reader, next })) => {
                 self.closed_readers[name as usize] = Some(reader);
-                let blocks = next.map(|states| self.encode_closed(&states));
+                let blocks = next.map(|states| self.encode_closed(name, &states));
                 let outcome = self.sinks[name as usize].write_closed(blocks);
                 self.go_on_writing(now_ms, name, outcome, effects);
             }
@@ -410,17 +414,21 @@ impl Partition {
         }
     }
 
-    /// Blocks as sinks have them.
-    fn encode_closed(&self, states: &BlockStates) -> Vec<(BlockKey, Bytes)> {
+    /// The blocks that this sink needs, as it takes them.
+    fn encode_closed(&self, sink: SinkName, states: &BlockStates) -> Vec<(BlockKey, Bytes)> {
         let mut fold = Fold::new(&self.catalog);
         fold.add_states(states);
         let name = |(day, key): &BlockPlace| BlockKey { table: states.table, day: *day, key: key.clone() };
-        let names: Vec<BlockKey> = states.blocks.iter().map(|(place, _)| name(place)).collect();
-        let removals = &self.state.fold.removals;
-        let encoded = fold.encode(&names);
-        let kept =
-            names.into_iter().zip(encoded).filter(|(name, _)| !removals.includes(name.table, name.day, &name.key));
-        kept.filter_map(|(name, rows)| Some((name, rows?))).collect()
+        let is_needed = |name: &BlockKey| {
+            self.sinks[sink as usize].needs_from_file(name)
+                && !self.state.fold.removals.includes(name.table, name.day, &name.key)
+        };
+        let names: Vec<BlockKey> = states.blocks.iter().map(|(place, _)| name(place)).filter(is_needed).collect();
+        let encoded = match sink {
+            SinkName::Cold => fold.encode_joined(&names),
+            SinkName::Hot | SinkName::Cache => names.iter().cloned().zip(fold.encode(&names)).collect(),
+        };
+        encoded.into_iter().filter_map(|(name, rows)| Some((name, rows?))).collect()
     }
 }
 

@@ -81,7 +81,7 @@ impl Partition {
     fn are_sinks_clean(&mut self) -> bool {
         self.collect();
         let is_clean = |name: SinkName| {
-            let lacks = self.sinks[name as usize].lacks();
+            let lacks = self.sinks[name as usize].lacks(None);
             lacks.is_some_and(|(_, mut blocks)| {
                 !blocks.any(|block| self.deleted_keys.contains(&block.key) && !self.catalog.has_no_owner(block.table))
             })

@@ -84,7 +84,7 @@ fn an_empty_cache_gets_the_closed_days_only_if_they_fit_and_is_told_which_it_lac
 }
 
 /// A row of so many days ago.
-fn days_ago(days: i64, merchant: i64) -> Change {
+pub(super) fn days_ago(days: i64, merchant: i64) -> Change {
     Change { at_us: Some((NOW_MS - days * 86_400_000) * 1_000), ..Change::simple(merchant, 5) }
 }
 

@@ -131,7 +131,7 @@ impl Partition {
         if has_late && closed.missing(&self.catalog).iter().any(|doubt| doubt.concerns(query.keys.as_deref())) {
             return Err(TierError::busy_owner());
         }
-        let lacks = self.sinks[SinkName::Cold as usize].lacks();
+        let lacks = self.sinks[SinkName::Cold as usize].lacks(query.keys.as_deref());
         let (than, names) =
             lacks.ok_or_else(|| unavailable("the partition's owner has not written all results to cold yet"))?;
         let is_asked = |name: &&BlockKey| {

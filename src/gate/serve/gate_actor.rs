@@ -192,12 +192,16 @@ impl GateActor {
         }
     }
 
-    fn start_heartbeats(&self, ctx: &mut Context<Self>) {
-        let period_ms = self.parts.settings.heartbeat.as_i64().max(1);
+    /// Beats are at multiples of their period, so that neighbouring partitions share one wake-up of each thread.
+    fn until_beat(&self, period: Duration) -> Duration {
+        let period_ms = (period.as_millis() as i64).max(1);
         let turn_ms = period_ms / BEAT_TURNS * i64::from(self.parts.partition.0 / BEAT_TOGETHER);
-        let first_ms = period_ms - (self.parts.clock.now_ms() - turn_ms).rem_euclid(period_ms);
-        let [first, period] = [first_ms, period_ms].map(|ms| Duration::from_millis(ms as u64));
-        let mut beats = interval_at(Instant::from_std(instant()) + first, period);
+        Duration::from_millis((period_ms - (self.parts.clock.now_ms() - turn_ms).rem_euclid(period_ms)) as u64)
+    }
+
+    fn start_heartbeats(&self, ctx: &mut Context<Self>) {
+        let period = self.parts.settings.heartbeat.duration().max(Duration::from_millis(1));
+        let mut beats = interval_at(Instant::from_std(instant()) + self.until_beat(period), period);
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let beats = stream::poll_fn(move |task| beats.poll_tick(task).map(Some));
         ctx.spawn(beats.into_actor(self).map(|_, gate, ctx| gate.step(ctx, Input::Heartbeat)).finish());
@@ -317,7 +321,7 @@ impl GateActor {
     }
 
     fn keep_probing(&mut self, ctx: &mut Context<Self>, times: u32) {
-        let pause = self.parts.settings.heartbeat.duration() / PROBES_PER_HEARTBEAT;
+        let pause = self.until_beat(self.parts.settings.heartbeat.duration() / PROBES_PER_HEARTBEAT);
         let timer = ctx.run_later(pause, move |gate, ctx| {
             gate.next_probe = None;
             gate.step(ctx, Input::Committer(committer::Input::Heartbeat));

@@ -370,7 +370,7 @@ impl SinkWriter {
             is_all,
             has_closed,
             lacks_closed: has_closed,
-            closed: ClosedBatch::new(most_bytes),
+            closed: ClosedBatch::new(if input.are_joined { most_bytes } else { 0 }),
         };
         let write = flight.next(self.epoch, &mut self.number).expect("there is at least one write");
         self.in_flight = InFlight::Writing(Box::new(flight));

@@ -374,6 +374,10 @@ impl Partition {
 
     // --- blocks of closed days ---
 
+    pub fn is_rewriting_cold(&self) -> bool {
+        !self.phase.is_over() && self.sinks[SinkName::Cold as usize].lacks_closed()
+    }
+
     /// Reads the next blocks for a sink that gets all.
     pub(super) fn read_closed(&mut self, now_ms: i64, name: SinkName, effects: &mut Vec<Effect>) {
         match self.closed_readers[name as usize].take() {

@@ -51,6 +51,7 @@ use super::wakeups_service::Wakeups;
 use crate::history_load::HistoryLoad;
 use crate::partition::Partition;
 use crate::partition::events::{Effect, Input, PartitionReport};
+use crate::partition::file_tasks::{FileTask, StatesFor};
 use crate::partition::phase::PartitionPhase;
 use crate::partition::standby::WarmStandby;
 use crate::settings::Settings;
@@ -82,6 +83,8 @@ pub struct PartitionParts {
     pub load: Arc<Mutex<HistoryLoad>>,
     /// Limits the partitions that have much of a load of history in memory.
     pub load_turns: Arc<Semaphore>,
+    /// Limits those that gather closed days for cold. Apart from `load_turns`, whose holders may wait for this.
+    pub rewrite_turns: Arc<Semaphore>,
     pub copies: SnapshotCopies,
     pub first_rows: Arc<FirstRowsClient>,
 }
@@ -111,6 +114,7 @@ pub struct PartitionActor {
     /// `rows_folded` when the memory of results was last measured.
     measured_rows: u64,
     load_turn: Option<OwnedSemaphorePermit>,
+    rewrite_turn: Option<OwnedSemaphorePermit>,
 }
 
 /// As owners and standbys begin.
@@ -141,6 +145,7 @@ impl PartitionActor {
             rows: 0,
             measured_rows: 0,
             load_turn: None,
+            rewrite_turn: None,
             parts,
         }
     }
@@ -176,6 +181,7 @@ impl PartitionActor {
             self.parts.first_rows.save_mark(self.parts.partition, mark);
         }
         self.load_turn.take_if(|_| !self.core.needs_its_turn());
+        self.rewrite_turn.take_if(|_| !self.core.is_rewriting_cold());
         self.publish_progress();
         self.set_timer();
         let will_post = may_rest && !self.core.is_emitting() && self.posted.is_wanted();
@@ -224,15 +230,7 @@ impl PartitionActor {
                 let (made_ms, copied) = (copy.made_ms, self.parts.copies.make(partition, copy));
                 self.call(context, async move { Input::SnapshotCopied(copied.await.then_some(made_ms)) });
             }
-            Effect::File(task) => {
-                context.spawn(self.parts.files.run(partition, &self.parts.catalog, task).into_actor(self).map(
-                    |(result, permit), actor, context| {
-                        actor.step(Input::File(result), context);
-                        // What was read is counted, and its memory is free, only now.
-                        drop(permit);
-                    },
-                ));
-            }
+            Effect::File(task) => self.run_file_task(task, context),
             Effect::Warn(text) => warn!(%partition, "{text}"),
             Effect::StandIn(head) => self.parts.kv.set_stand_in_head(partition, self.parts.epoch, Some(head)),
             Effect::Trim { through, before_ms } => {
@@ -258,6 +256,20 @@ impl PartitionActor {
                 }
             }
         }
+    }
+
+    fn run_file_task(&mut self, task: FileTask, context: &mut Context<Self>) {
+        let needs_turn =
+            matches!(task, FileTask::ReadStates(StatesFor::Sink(SinkName::Cold), _)) && self.rewrite_turn.is_none();
+        let turn = OptionFuture::from(needs_turn.then(|| self.parts.rewrite_turns.clone().acquire_owned()));
+        let work = self.parts.files.run(self.parts.partition, &self.parts.catalog, task);
+        let done = async move { (turn.await.and_then(Result::ok), work.await) };
+        context.spawn(done.into_actor(self).map(|(turn, (result, permit)), actor, context| {
+            actor.rewrite_turn = actor.rewrite_turn.take().or(turn);
+            actor.step(Input::File(result), context);
+            // What was read is counted, and its memory is free, only now.
+            drop(permit);
+        }));
     }
 
     fn read_snapshot(&mut self, context: &mut Context<Self>) {

@@ -217,6 +217,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
             copies,
             load: Arc::default(),
             load_turns: Arc::new(Semaphore::new(1)),
+            rewrite_turns: Arc::new(Semaphore::new(1)),
             first_rows: sample::masters_without_rows(),
         };
         PartitionActor::new(parts, None).start()

@@ -31,6 +31,8 @@ use crate::settings::Settings;
 
 /// For each thread. While one partition counts, the others wait for their files.
 const LOAD_TURNS: usize = 3;
+/// For each thread. They mostly wait for files.
+const REWRITE_TURNS: usize = 4;
 
 /// What all partitions of a process work with.
 #[derive(Clone)]
@@ -62,6 +64,7 @@ pub struct ComputeTask {
     memory: Arc<Mutex<ResultMemory>>,
     load: Arc<Mutex<HistoryLoad>>,
     load_turns: Arc<Semaphore>,
+    rewrite_turns: Arc<Semaphore>,
     copies: SnapshotCopies,
 }
 
@@ -82,6 +85,7 @@ impl ComputeTask {
             memory: Arc::new(Mutex::new(ResultMemory::new(results_memory))),
             load: Arc::default(),
             load_turns: Arc::new(Semaphore::new(usize::from(threads) * LOAD_TURNS)),
+            rewrite_turns: Arc::new(Semaphore::new(usize::from(threads) * REWRITE_TURNS)),
             copies: SnapshotCopies::new(parts.files.cold.clone()),
             parts,
         };
@@ -118,6 +122,7 @@ impl PartitionTask for ComputeTask {
             memory: self.memory.clone(),
             load: self.load.clone(),
             load_turns: self.load_turns.clone(),
+            rewrite_turns: self.rewrite_turns.clone(),
             copies: self.copies.clone(),
             first_rows: self.parts.first_rows.clone(),
         };

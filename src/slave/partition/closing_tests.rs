@@ -432,6 +432,23 @@ fn i1_a_key_that_is_deleted_while_its_closed_days_cannot_be_read_is_not_called_e
 }
 
 #[test]
+fn i1_a_key_that_is_being_deleted_is_exact_only_with_all_its_days_or_none() {
+    let (mut world, mut all) = with_closed_days();
+    let before = sample::truth(&world.catalog, &all);
+    all.retain(|change| change.merchant != 2);
+    let after = sample::truth(&world.catalog, &all);
+    world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));
+    for _ in 0..300 {
+        world.now_ms += 10;
+        world.step(Input::Tick);
+        world.run(1);
+        assert!(world.exact_rows(SinkName::Hot).is_none_or(|rows| rows == before || rows == after));
+    }
+    (0..20).for_each(|_| world.pass(50));
+    assert_eq!(world.exact_rows(SinkName::Hot), Some(after));
+}
+
+#[test]
 fn what_is_not_kept_leaves_sinks_and_files_though_its_day_has_left_memory() {
     let (mut world, mut all) = with_closed_days();
     world.owner.deleted_keys = Arc::new(BTreeSet::from([Key::int(2)]));

@@ -115,11 +115,11 @@ impl Partition {
         if self.has_removals_due() { Arc::default() } else { self.state.fold.removals.keys().clone() }
     }
 
-    /// While closed days cannot be read, sinks keep a deleted key's blocks of these days, and have lost the others.
+    /// Until closed days are read, sinks keep a deleted key's blocks of these days, and have lost the others.
     pub(super) fn half_deleted_keys(&self) -> impl Iterator<Item = Doubt> {
         let keys = self.state.fold.removals.keys();
-        let is_stuck = self.removal.is_failing() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
-        let tables = self.catalog.metric_tables().iter().filter(move |_| is_stuck);
+        let is_half_done = self.has_removals_due() && !keys.is_empty() && !self.state.closed.has_erased(keys.len());
+        let tables = self.catalog.metric_tables().iter().filter(move |_| is_half_done);
         tables.map(move |table| Doubt::new(DoubtCode::DeletionWaits, &table.name).only_of(keys.iter()))
     }
 
@@ -148,9 +148,9 @@ impl Partition {
     }
 
     pub(super) fn removed_closed(&mut self) {
-        let was_failing = self.removal.is_failing();
+        let had_doubts = self.half_deleted_keys().next().is_some();
         if self.removal.finish() {
-            self.uncollected |= was_failing;
+            self.uncollected |= had_doubts;
             // Nobody knows which blocks of deleted keys are in lost files. So sinks keep nothing of these files.
             self.state.is_rewritten |= !self.state.closed.lost().is_empty() && !self.deleted_keys.is_empty();
             self.uncollected |= self.state.is_rewritten;

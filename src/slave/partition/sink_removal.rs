@@ -19,10 +19,6 @@ impl SinkRemoval {
         self.removed == version
     }
 
-    pub fn is_failing(&self) -> bool {
-        self.attempts.is_failing()
-    }
-
     pub fn wake_ms(&self, version: u64) -> Option<i64> {
         (self.removing.is_none() && !self.has_removed(version)).then(|| self.attempts.due_ms())
     }

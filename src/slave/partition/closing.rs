@@ -68,6 +68,11 @@ impl Closing {
         }
     }
 
+    /// A caller may be told that a change is visible. Cold gets it before anything is skipped, or answers could fall back to cold without it.
+    pub fn on_awaited(&mut self) {
+        self.rewritten_rows = 0;
+    }
+
     pub fn on_cold_begun(&mut self) {
         if std::mem::take(&mut self.skips_cold) || !self.hurried[SinkName::Cold as usize] {
             self.rewritten_rows = 0;

@@ -51,6 +51,25 @@ fn i1_the_owner_completes_cold_only_for_merchants_whose_blocks_have_not_left_mem
     assert!(world.owner.changes_since_cold(&of_all).is_ok());
 }
 
+#[test]
+fn a_change_that_a_caller_has_seen_stays_visible_while_the_load_goes_on() {
+    let mut seen = 0;
+    for merchants in 1..10 {
+        let (mut world, _) = loaded(merchants);
+        world.push(&[days_ago(5, 0)]);
+        world.pass(0);
+        let position = Position(world.owner.rows_applied().into());
+        let last = RowPlace { source: SourceId::push("orders", 1), position };
+        let record = SinkQuery::record_only(world.catalog.metric_tables()[0].id);
+        if world.owner.read_state(&record, Some(&last)).is_ok() {
+            seen += 1;
+            (20..23).for_each(|merchant| _ = load(&mut world, merchant));
+            assert!(shown(&mut world, 0).is_some(), "after {merchants} merchants");
+        }
+    }
+    assert!(seen > 3, "{seen}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 

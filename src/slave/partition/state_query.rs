@@ -76,6 +76,7 @@ impl Partition {
             let [hot, cache, cold] = &mut self.sinks;
             cache.set_awaited();
             hot.set_awaited();
+            self.closing.on_awaited();
             let closed = &self.state.closed;
             let are_many_late =
                 !hot.omitted().is_empty() && closed.has_waiting(MANY_BLOCKS) && !closed.are_reads_failing();

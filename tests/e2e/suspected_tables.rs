@@ -92,7 +92,8 @@ fn i1_more_changed_rows_than_a_checkpoint_lists_stay_in_doubt_until_an_operator_
     eventually("the verification has ended", LONG, || doubts(&shop, TOTAL) == ["old-row-ambiguous"]);
     shop.database.sql("use shop; update orders set at = at + interval 1 hour where id >= 700");
     shop.run(&["verify", "orders"]);
-    assert_eq!(doubts(&shop, TOTAL), ["old-row-ambiguous"]);
+    // Capture may see the update only after that has begun. Its doubt then ends with a verification of its own.
+    eventually("only the lasting doubt is left", LONG, || doubts(&shop, TOTAL) == ["old-row-ambiguous"]);
     assert_eq!(shop.run(&["source", "db", "reread", "orders"]).0, 0);
     assert_eq!(shop.total(), 10_000);
 }

@@ -133,7 +133,7 @@ impl BlockReader {
         let (request, pin) = (&request, &*pin);
         let scan = |shows| async move {
             let timeout = if instant() < asked.until { Failure::File(late()) } else { Failure::NoTimeLeft };
-            let scanned = timeout_at(asked.until.into(), self.scan_at_pin(asked, request, (pin, moment), shows)).await;
+            let scanned = timeout_at(asked.until.into(), self.scan_at_pin(asked, request, pin, moment, shows)).await;
             or_caveat(scanned.unwrap_or(Err(timeout)))
         };
         let scanned = match asked.after.and_then(|token| token.place_in(partition)) {
@@ -153,7 +153,8 @@ impl BlockReader {
         &self,
         asked: &AskedRows<'_>,
         request: &Arc<ScanRequest>,
-        (pin, moment): (&OnceCell<Arc<PinnedArchive>>, &RowsMoment),
+        pin: &OnceCell<Arc<PinnedArchive>>,
+        moment: &RowsMoment,
         shows: Option<(Epoch, u64)>,
     ) -> Result<Scanned, Failure> {
         let mut first = None;

@@ -10,7 +10,7 @@ use holdfast_model::omitted_days::OmittedDays;
 
 use super::{EmissionPacer, InFlight, SinkWriter, WriteOutcome};
 
-/// Of one partition, before the sink must get their blocks.
+/// With so many skipped keys in a partition, blocks stay in memory until the sink has them.
 const MOST_SKIPPED_KEYS: usize = 1 << 14;
 
 impl SinkWriter {
@@ -38,7 +38,7 @@ impl SinkWriter {
         !self.skipped_keys.is_empty()
     }
 
-    /// Prepares that emission. `blocks`: those in memory. Until it ends, queries about other keys still join the sink's record.
+    /// Prepares the emission of all blocks that follows skipped ones. `blocks`: those in memory. Until it ends, queries about other keys still join the sink's record.
     pub fn write_skipped(&mut self, blocks: impl IntoIterator<Item = BlockKey>) {
         let shown = self.shown;
         self.write_all(blocks);

@@ -53,7 +53,7 @@ pub struct Closing {
     pub holds_counting: bool,
     /// Sinks whose next emission is to make room.
     hurried: [bool; SINKS.len()],
-    /// About so many earlier rows cold has written again, in an unbroken series of emissions that made room.
+    /// Estimated write amplification: existing rows that cold rewrote in consecutive emissions that were hurried to free memory.
     rewritten_rows: u64,
     /// Until cold's next emission, blocks leave memory without it.
     skips_cold: bool,
@@ -205,8 +205,10 @@ impl Partition {
     }
 
     fn choose_whether_to_skip_cold(&mut self, now_ms: i64) {
-        let (cold, closed, closing) = (&self.sinks[SinkName::Cold as usize], &self.state.closed, &mut self.closing);
-        // What lost files had, only cold still has.
+        let cold = &self.sinks[SinkName::Cold as usize];
+        let closed = &self.state.closed;
+        let closing = &mut self.closing;
+        // An emission of all blocks would drop those of lost state files, which only cold still has.
         let may_skip = self.history.is_loading(now_ms) && closed.lost().is_empty() && cold.can_skip();
         closing.skips_cold = may_skip && (closing.skips_cold || closing.rewritten_rows > MOST_REWRITES * closed.rows());
         if closing.skips_cold {

@@ -21,7 +21,7 @@ use holdfast_model::task::{SourceOrder, Task};
 use holdfast_net::control::Directory;
 use holdfast_net::peers::TaskRouter;
 use holdfast_rpc::counted_service::ReadCounted;
-use holdfast_rpc::message::CopyState;
+use holdfast_rpc::message::{CaughtUp, CopyState};
 use holdfast_rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
 use holdfast_rpc::state_service::{ClusterStates, LocalStates};
 use holdfast_runtime::byte_budget::ByteBudget;
@@ -32,6 +32,7 @@ use holdfast_slave::files::spool_service::{Spool, SpoolLimits};
 use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::serve::file_worker_service::FilePlaces;
 use holdfast_slave::serve::first_rows_service::FirstRowsClient;
+use holdfast_slave::serve::idle_partitions_service::IdlePartitions;
 use holdfast_slave::serve::partitions_service::{ComputeTask, LocalPartitions, SlaveParts};
 use holdfast_slave::serve::standby_service;
 use holdfast_slave::settings::Settings as SlaveSettings;
@@ -99,11 +100,16 @@ fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
     )
 }
 
-fn local_owners(local: &LocalPartitions, config: &Config) -> LocalOwners {
+fn local_owners(
+    local: &LocalPartitions,
+    config: &Config,
+    renew: impl Fn(CaughtUp) -> bool + Send + Sync + 'static,
+) -> LocalOwners {
     let (pushes, idles, trims) = (local.clone(), local.clone(), local.clone());
     LocalOwners {
         push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
         idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),
+        renew: Arc::new(renew),
         trims: Arc::new(move |partition| trims.find(partition).map(Addr::recipient)),
         budget: ByteBudget::new(config.gate.push_memory.bytes()),
     }
@@ -157,7 +163,9 @@ impl Roles {
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
         let states = local_states(&local, config);
-        let owners = local_owners(&local, config);
+        let idle = Arc::<IdlePartitions>::default();
+        let (resting, cache, directories) = (idle.clone(), tiers.cache.clone(), router.directories.clone());
+        let owners = local_owners(&local, config, move |message| resting.renew(&*cache, &directories, message));
         let kv_routes = KvRoutes {
             kv: tiers.kv.clone(),
             store: Arc::new(StandInStore::new(config.cluster.partitions, config.slave.hour_store.bytes())),
@@ -185,6 +193,7 @@ impl Roles {
                 metrics: metrics.clone(),
                 directories: router.directories.clone(),
                 standbys: Arc::default(),
+                idle,
                 first_rows: FirstRowsClient::new(move |request| asked.ask(request)),
             };
             let slave = ComputeTask::supervise(parts.clone(), local.clone());

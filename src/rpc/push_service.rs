@@ -67,6 +67,8 @@ impl Message for Push {
 pub struct LocalOwners {
     pub push: LocalPartition<PushChunk>,
     pub idle: LocalPartition<CaughtUp>,
+    /// Takes a watermark in place of an idle owner. False: the owner must get it.
+    pub renew: Arc<dyn Fn(CaughtUp) -> bool + Send + Sync>,
     pub trims: LocalPartition<LimitTrim>,
     /// Shared by all gates that push to them.
     pub budget: ByteBudget,
@@ -108,6 +110,7 @@ impl LocalOwners {
                 let sent = (self.push)(partition).map(|owner| owner.try_send(PushChunk { partition, chunk, hold }));
                 !matches!(sent, Some(Err(SendError::Full(_))))
             }
+            Push::CaughtUp(message) if (self.renew)(message) => true,
             Push::CaughtUp(message) => {
                 // If it is lost, the next heartbeat brings another.
                 (self.idle)(message.partition).is_none_or(|owner| owner.try_send(message).is_ok())

@@ -69,6 +69,7 @@ fn owner(pause: Duration) -> (Addr<Owner>, Heard) {
 fn local(partition: PartitionId, owner: &Addr<Owner>, budget: usize) -> LocalOwners {
     let (pushes, idles) = (owner.clone().recipient(), owner.clone().recipient());
     LocalOwners {
+        renew: Arc::new(|_| false),
         push: Arc::new(move |asked| (asked == partition).then(|| pushes.clone())),
         trims: Arc::new(|_| None),
         idle: Arc::new(move |asked| (asked == partition).then(|| idles.clone())),

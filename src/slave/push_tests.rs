@@ -42,6 +42,7 @@ fn identity(name: &str) -> Identity {
 fn owners(local: &LocalPartitions) -> LocalOwners {
     let (pushes, idles) = (local.clone(), local.clone());
     LocalOwners {
+        renew: Arc::new(|_| false),
         push: Arc::new(move |partition| pushes.find(partition).map(Addr::recipient)),
         trims: Arc::new(|_| None),
         idle: Arc::new(move |partition| idles.find(partition).map(Addr::recipient)),
@@ -83,6 +84,7 @@ async fn chunks_pushed_from_another_node_are_counted_before_kv_is_polled() {
     let slave = ComputeTask::supervise(
         SlaveParts {
             standbys: Arc::default(),
+            idle: Arc::default(),
             first_rows: sample::masters_without_rows(),
             kv: kv.clone(),
             hot: Arc::new(MemoryHot::new(1)),

@@ -111,6 +111,11 @@ pub trait Sink: Send + Sync {
         std::future::ready(Ok(())).boxed()
     }
 
+    /// Raises the record's `as_of`, if the partition stands at `tip`. False: it does not, or the sink takes that only as a write.
+    fn renew(&self, _: PartitionId, _tip: Tip, _as_of_ms: i64) -> bool {
+        false
+    }
+
     /// The bytes that it holds of one partition, if that is known.
     fn partition_capacity(&self) -> Option<usize> {
         None

@@ -44,6 +44,13 @@ impl SinkState {
         }
     }
 
+    /// As `Sink::renew`.
+    pub fn renew(&mut self, tip: Tip, as_of_ms: i64) -> bool {
+        let Some(record) = self.record.as_mut().filter(|_| self.tip == tip) else { return false };
+        Arc::make_mut(record).as_of_ms = as_of_ms.max(record.as_of_ms);
+        true
+    }
+
     pub fn head(&self) -> SinkHead {
         let record = self.record.as_ref().map(|record| (record.version, record.base));
         SinkHead { tip: self.tip, announced: self.announced.clone(), record }

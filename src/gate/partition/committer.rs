@@ -7,7 +7,7 @@
 //!
 //! In Kafka's words: a consumer that stores its offset together with its output, in one transaction.
 
-mod idle;
+pub mod idle;
 
 use std::collections::VecDeque;
 

@@ -37,6 +37,7 @@ use holdfast_tiers::mq::Offset;
 use super::settings::Settings;
 use arrival_clock::ArrivalClock;
 use backpressure::Backpressure;
+use committer::idle::GateRest;
 use committer::{ChunkCommitter, CommitterState};
 use direct_delay::DirectDelay;
 pub use events::{
@@ -171,6 +172,11 @@ impl PartitionGate {
     pub fn is_finished(&self) -> bool {
         let is_appending = matches!(self.committer.state(), CommitterState::Appending(_));
         self.stopping && self.sequencer.in_flight() == 0 && !is_appending && !self.outbox.has_backfill()
+    }
+
+    /// After a step whose only effect was `CaughtUp`: what others need to probe in this gate's place.
+    pub fn rest(&self, now_ms: i64) -> Option<GateRest> {
+        self.committer.rest(now_ms).filter(|_| !self.stopping && !self.outbox.has_unread())
     }
 
     /// To be called before the request's step. If that calls it a duplicate, the owner must have counted these rows.

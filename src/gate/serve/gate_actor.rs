@@ -17,6 +17,7 @@ use holdfast_model::id::{BatchKind, Epoch, PartitionId, Tip};
 use holdfast_rpc::direct_append::DirectAppendOutcome;
 use holdfast_rpc::message::{CaughtUp, DirectAppend, LimitTrim, PartitionOwners};
 use holdfast_runtime::clock::{Clock, instant};
+use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::{Metrics, PartitionLabel, SourceLabel};
 use holdfast_runtime::posted_report::PostedReport;
 use holdfast_tiers::kv::Kv;
@@ -26,6 +27,7 @@ use holdfast_tiers::{OwnerReads, TierError};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::{debug, error, info, warn};
 
+use super::idle_gates_service::{IdleGates, PostedRest, ProbeNow};
 use super::receipt_service::check_duplicate;
 use crate::partition::committer::{self, OperatorNote};
 use crate::partition::load_shedder::SharedLoadShedder;
@@ -33,11 +35,6 @@ use crate::partition::sequencer::PublicationId;
 use crate::partition::{CallerId, Effect, Input, PartitionGate};
 pub use crate::partition::{Durability, GateCounters, GateReport, IngestAck, IngestError, IngestRequest};
 use crate::settings::Settings;
-
-/// After pushed rows, mq is probed so many times a heartbeat, and so many times in all. That keeps answers fresh between the rows of a
-/// light load, and costs an idle gate nothing.
-const PROBES_PER_HEARTBEAT: u32 = 5;
-const PROBES_AFTER_ROWS: u32 = 50;
 
 /// So many neighbouring partitions have their heartbeats at one moment, so that their calls to a tier travel together. All at once
 /// would keep new rows waiting, so the groups take turns.
@@ -59,6 +56,7 @@ pub struct GateParts {
     pub settings: Arc<Settings>,
     /// Shared by all gates of the process.
     pub shedding: SharedLoadShedder,
+    pub idle: Arc<IdleGates>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
@@ -92,8 +90,7 @@ pub struct GateActor {
     /// Waits for a batch at this offset of mq.
     mq_wait: Option<(Offset, SpawnHandle)>,
     pub(super) posted: PostedReport<GateReport>,
-    /// The timer of the next probe after rows.
-    next_probe: Option<SpawnHandle>,
+    rest: PostedRest,
     /// Callers that wait for the gate's end.
     stopping: Vec<oneshot::Sender<()>>,
     /// How often mq and kv have come back after a failure, as of the last retry. If one comes back again, the next
@@ -112,7 +109,7 @@ impl GateActor {
             captures: HashMap::new(),
             mq_wait: None,
             posted: PostedReport::default(),
-            next_probe: None,
+            rest: PostedRest::default(),
             stopping: Vec::new(),
             returns: [0; 2],
             parts,
@@ -120,12 +117,15 @@ impl GateActor {
     }
 
     fn step(&mut self, ctx: &mut Context<Self>, input: Input) {
-        self.posted.withdraw();
+        self.withdraw();
         let is_probed = matches!(input, Input::Committer(committer::Input::Probed { .. }));
         let now_ms = self.parts.clock.now_ms();
         self.core.set_clock_standing(self.parts.clock.standing(now_ms));
         let effects = self.core.step(now_ms, input);
         let rests = is_probed || matches!(effects[..], [Effect::AwaitMq { .. }]);
+        if matches!(effects[..], [Effect::CaughtUp { .. }]) {
+            *lock(&self.rest) = self.core.rest(now_ms);
+        }
         for effect in effects {
             self.carry_out(ctx, effect);
         }
@@ -135,6 +135,11 @@ impl GateActor {
         if self.core.is_finished() {
             self.end(ctx);
         }
+    }
+
+    fn withdraw(&self) {
+        self.posted.withdraw();
+        lock(&self.rest).take();
     }
 
     fn end(&mut self, ctx: &mut Context<Self>) {
@@ -320,20 +325,6 @@ impl GateActor {
         self.export_lag();
     }
 
-    fn keep_probing(&mut self, ctx: &mut Context<Self>, times: u32) {
-        let pause = self.until_beat(self.parts.settings.heartbeat.duration() / PROBES_PER_HEARTBEAT);
-        let timer = ctx.run_later(pause, move |gate, ctx| {
-            gate.next_probe = None;
-            gate.step(ctx, Input::Committer(committer::Input::Heartbeat));
-            if times > 1 {
-                gate.keep_probing(ctx, times - 1);
-            }
-        });
-        if let Some(previous) = self.next_probe.replace(timer) {
-            ctx.cancel_future(previous);
-        }
-    }
-
     fn announce_caught_up(&self, tip: Tip, at_ms: i64) {
         self.parts.owners.caught_up(CaughtUp { partition: self.parts.partition, tip, at_ms });
     }
@@ -390,7 +381,7 @@ async fn polled_when_woken<F: Future>(future: F) -> F::Output {
 
 impl Drop for GateActor {
     fn drop(&mut self) {
-        self.posted.withdraw();
+        self.withdraw();
     }
 }
 
@@ -420,7 +411,7 @@ impl Handler<IngestRequest> for GateActor {
         let unchecked = self.core.rows_to_check(self.parts.clock.now_ms(), &request);
         let schema = request.schema();
         self.step(ctx, Input::Ingest(self.last_caller, request));
-        self.keep_probing(ctx, PROBES_AFTER_ROWS);
+        self.parts.idle.had_rows(self.parts.partition, ctx.address().downgrade().recipient(), self.rest.clone());
         let receipts = self.parts.receipts.clone();
         let mq = self.parts.mq.clone();
         let partition = self.parts.partition;
@@ -445,6 +436,14 @@ impl Handler<DirectAppend> for GateActor {
         self.step(ctx, Input::DirectBatch { id: self.last_caller, batch, changes });
         let stopped = DirectAppendOutcome::Failed { reason: "the gate stopped".into() };
         Box::pin(async move { outcome.await.unwrap_or(stopped) })
+    }
+}
+
+impl Handler<ProbeNow> for GateActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ProbeNow, ctx: &mut Context<Self>) {
+        self.step(ctx, Input::Committer(committer::Input::Heartbeat));
     }
 }
 

@@ -87,10 +87,12 @@ impl Stage {
                 push: Arc::new(move |_| Some(push.clone())),
                 trims: Arc::new(move |_| Some(trims.clone())),
                 idle: Arc::new(move |_| Some(idle.clone())),
+                renew: Arc::new(|_| false),
                 budget: ByteBudget::new(1 << 20),
             }),
             settings: Arc::new(Settings::for_tests()),
             shedding: LoadShedder::shared(Settings::for_tests().shedding_limits()),
+            idle: Arc::default(),
             clock: Clock::System,
             metrics: Metrics::default(),
         };

@@ -71,6 +71,7 @@ fn stage_of(settings: Settings, absent: Option<PartitionId>, adding: &[&str]) ->
             receipts: Arc::new(()),
             settings: settings.clone(),
             shedding: shedding.clone(),
+            idle: Arc::default(),
             clock: Clock::System,
             metrics: metrics.clone(),
         };

@@ -20,6 +20,7 @@ use holdfast_tiers::kv::Kv;
 use holdfast_tiers::mq::Mq;
 
 use super::gate_actor::{GateActor, GateParts, GateReport, ObserveGate, StopGate};
+use super::idle_gates_service::{IdleGates, SharedProbes};
 use super::ingest_service::GateLookup;
 use crate::partition::load_shedder::{LoadShedder, SharedLoadShedder};
 use crate::settings::Settings;
@@ -57,6 +58,7 @@ pub fn direct_appends(gates: &LocalGates) -> LocalPartition<DirectAppend> {
 pub struct GateTask {
     parts: GatesParts,
     shedding: SharedLoadShedder,
+    idle: Arc<IdleGates>,
 }
 
 impl GateTask {
@@ -64,7 +66,11 @@ impl GateTask {
         let shedding = LoadShedder::shared(parts.settings.shedding_limits());
         let supervision =
             Supervision { threads: parts.threads, restart: parts.restart, metrics: parts.metrics.clone() };
-        Supervisor::start(Self { parts, shedding }, supervision, gates)
+        let idle = Arc::<IdleGates>::default();
+        let GatesParts { mq, owners, clock, .. } = parts.clone();
+        let probes = SharedProbes { gates: Arc::downgrade(&idle), mq, owners, clock };
+        tokio::spawn(probes.run(parts.settings.heartbeat.duration()));
+        Supervisor::start(Self { parts, shedding, idle }, supervision, gates)
     }
 }
 
@@ -78,8 +84,20 @@ impl PartitionTask for GateTask {
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, _thread: usize) -> GateActor {
         let GatesParts { mq, kv, owners, receipts, settings, clock, metrics, .. } = self.parts.clone();
-        let shedding = self.shedding.clone();
-        GateActor::new(GateParts { partition, epoch, mq, kv, owners, receipts, settings, shedding, clock, metrics })
+        let (shedding, idle) = (self.shedding.clone(), self.idle.clone());
+        GateActor::new(GateParts {
+            partition,
+            epoch,
+            mq,
+            kv,
+            owners,
+            receipts,
+            settings,
+            shedding,
+            idle,
+            clock,
+            metrics,
+        })
     }
 
     fn stop(gate: Addr<GateActor>, is_replaced: bool) -> BoxFuture<'static, Result<(), MailboxError>> {

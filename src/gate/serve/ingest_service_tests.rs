@@ -83,6 +83,7 @@ async fn stage(publish_timeout: Millis) -> Stage {
         receipts: Arc::new(()),
         settings: Arc::new(Settings::for_tests()),
         shedding: LoadShedder::shared(Settings::for_tests().shedding_limits()),
+        idle: Arc::default(),
         clock: Clock::System,
         metrics: Metrics::default(),
     };

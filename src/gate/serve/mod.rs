@@ -7,6 +7,7 @@ mod exports_http;
 pub mod gate_actor;
 pub mod gate_http;
 pub mod gates_service;
+pub mod idle_gates_service;
 pub mod ingest_report;
 pub mod ingest_rpc;
 pub mod ingest_service;

@@ -218,6 +218,18 @@ impl SinkWriter {
         self.heartbeat.quicken(now_ms);
     }
 
+    /// The sink's tip and record, if it has every block, and no write is under way.
+    pub fn current(&self) -> Option<(Tip, &Record)> {
+        let SinkLease::Owned { tip } = self.lease else { return None };
+        let has_all = self.is_idle() && self.dirty.is_empty() && !self.lacks_any && !self.has_skipped();
+        Some((tip, self.written.as_ref().filter(|_| has_all)?))
+    }
+
+    /// The sink has raised its record's `as_of` without a write.
+    pub fn on_renewed(&mut self, as_of_ms: i64) {
+        self.written.iter_mut().for_each(|record| record.as_of_ms = as_of_ms.max(record.as_of_ms));
+    }
+
     /// `source` need not be remembered any more.
     pub fn forget(&mut self, source: &SourceId) {
         // A source that was never announced is not named: the sink may be away for long, and the set would grow.

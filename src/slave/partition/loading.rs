@@ -3,6 +3,7 @@
 //! Invariant: one read of kv at a time.
 
 use holdfast_model::batch::Chunk;
+use holdfast_model::doubt::Doubt;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::GapNote;
 use holdfast_model::id::Tip;
@@ -15,6 +16,7 @@ use super::events::Effect;
 use super::pause::PauseReason;
 use super::phase::PartitionPhase;
 use super::reconciliation::Reconciliation;
+use super::rest::OwnerRest;
 use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
 use crate::state::{OffsetCoverage, ReplayContext};
@@ -179,8 +181,44 @@ impl Partition {
         let may_lack_seed = self.settings.is_kv_volatile && matches!(self.reconciliation, Reconciliation::Unverified);
         if is_at_tip && !may_lack_seed && self.phase == PartitionPhase::Counting {
             self.watermarks.pushed(at_ms);
+            self.caught_up_ms = at_ms.min(now_ms);
             self.on_mq_drained(now_ms, at_ms);
         }
+    }
+
+    /// `None`: a later watermark would change more than the `as_of` of the cache's record.
+    pub fn rest(&self) -> Option<OwnerRest> {
+        let sink = &self.sinks[SinkName::Cache as usize];
+        let (cache, record) = sink.current()?;
+        let is_idle = self.phase == PartitionPhase::Counting
+            && matches!(self.reconciliation, Reconciliation::Complete)
+            && !self.cursor.is_behind()
+            && self.waiting.is_none()
+            && !self.uncollected
+            && self.emissions_held_until_ms() == i64::MIN;
+        let is_exact = || {
+            let mut stated = self.quality_statement();
+            stated.omitted.extend(sink.omitted().entries(&self.catalog));
+            // Doubts may come and go with the watermark.
+            let has_doubts = !stated.missing.iter().all(Doubt::is_expired)
+                || stated.missing_more > 0
+                || !stated.unavailable.is_empty()
+                || self.state.marks.is_overdue(i64::MAX);
+            !has_doubts && !stated.differs_from(record) && stated.as_of_ms == record.as_of_ms
+        };
+        let period_ms = self.settings.heartbeat.min(self.settings.kv_poll).as_i64();
+        (is_idle && is_exact()).then(|| OwnerRest {
+            chunk: self.cursor.last(),
+            cache,
+            captured_until_ms: self.watermarks.captured_until_ms(),
+            until_ms: self.caught_up_ms + period_ms - period_ms / 10,
+        })
+    }
+
+    /// The cache has got this watermark during the last `rest`.
+    pub fn on_renewed(&mut self, at_ms: i64) {
+        self.watermarks.pushed(at_ms);
+        self.sinks[SinkName::Cache as usize].on_renewed(self.watermarks.as_of_ms());
     }
 
     pub(super) fn on_chunks(&mut self, now_ms: i64, result: Result<ChunkRead, TierError>) {

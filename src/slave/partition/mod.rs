@@ -21,6 +21,7 @@ mod loss;
 mod pause;
 pub mod phase;
 mod reconciliation;
+pub mod rest;
 mod rolled_back;
 mod sink_removal;
 pub mod snapshot;
@@ -100,6 +101,8 @@ pub struct Partition {
     watermarks: Watermarks,
     /// mq's offset up to which the highest chunk counted covers mq.
     mq_offset: Offset,
+    /// The last watermark that a gate has given to this owner itself, Unix milliseconds.
+    caught_up_ms: i64,
     waiting: Option<WaitingChunks>,
     first_rows: Option<FirstRows>,
     /// What the masters know of this partition's pushed rows.
@@ -176,6 +179,7 @@ impl Partition {
             state: AggregateState::new(&catalog),
             watermarks: Watermarks::new(&catalog),
             mq_offset: 0,
+            caught_up_ms: 0,
             waiting: None,
             first_rows: None,
             push_mark: None,

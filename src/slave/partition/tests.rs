@@ -4,6 +4,7 @@ use holdfast_model::batch::{Batch, BatchHeader, BatchTime, Chunk};
 use holdfast_model::block::BlockKey;
 use holdfast_model::id::{SourceId, Tip};
 use holdfast_model::position::{Position, Span};
+use holdfast_model::quality::Record;
 use holdfast_model::units::Millis;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
 use holdfast_tiers::{SinkHead, SinkName, SinkQuery, TierError};
@@ -159,6 +160,40 @@ fn the_time_of_an_answer_moves_with_batches_and_with_an_idle_gate() {
     assert_eq!(partition.watermarks.as_of_ms(), 1_999);
     partition.step(0, Input::CaughtUp { tip: tip(2), at_ms: 3_000 });
     assert_eq!(partition.watermarks.as_of_ms(), 1_999, "there is more than was counted");
+}
+
+/// Acknowledges each write. Gives the last record that the cache got.
+fn write_all(partition: &mut Partition, now_ms: i64, input: Input) -> Option<Record> {
+    let (mut effects, mut record) = (partition.step(now_ms, input), None);
+    while let Some(effect) = effects.pop() {
+        if let Effect::Write(sink, write) = effect {
+            record = write.record.filter(|_| sink == SinkName::Cache).or(record);
+            effects.extend(partition.step(now_ms, Input::Written(sink, Ok(()))));
+        }
+    }
+    record
+}
+
+#[test]
+fn i1_a_renewed_record_says_what_the_idle_owner_would_have_written() {
+    let [mut resting, mut woken] = [(); 2].map(|()| {
+        let mut partition = counting(0);
+        write_all(&mut partition, 2_000, Input::Push(chunk(1)));
+        write_all(&mut partition, 2_100, Input::CaughtUp { tip: tip(1), at_ms: 2_100 });
+        partition
+    });
+    let rest = resting.rest().expect("the cache has everything");
+    let written = write_all(&mut woken, 2_130, Input::CaughtUp { tip: tip(1), at_ms: 2_130 });
+    assert_eq!(rest.as_of_ms(tip(1), 2_130), Some(written.expect("a heartbeat").as_of_ms));
+    assert_eq!(rest.as_of_ms(tip(2), 2_130), None, "there is more than was counted");
+    assert_eq!(rest.as_of_ms(tip(1), 2_150), None, "hot is due");
+    resting.on_renewed(2_130);
+    assert_eq!(resting.watermarks, woken.watermarks);
+    assert_eq!(write_all(&mut resting, 2_140, Input::Tick), None, "the cache has that already");
+    resting.step(2_140, Input::Push(chunk(2)));
+    assert_eq!(resting.rest(), None, "the cache lacks a row");
+    write_all(&mut woken, 2_200, Input::Push(Chunk { batches: chunk(3).batches, ..chunk(2) }));
+    assert_eq!(woken.rest(), None, "it has a gap");
 }
 
 #[test]

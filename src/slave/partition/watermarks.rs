@@ -81,6 +81,11 @@ impl Watermarks {
         (known.min().or(self.former_ms.as_ref()).map_or(0, |before_ms| (before_ms - 1).max(0)), unread.collect())
     }
 
+    /// What `as_of_ms` becomes at most by gates' watermarks alone.
+    pub fn captured_until_ms(&self) -> i64 {
+        self.captured_ms.values().min().map_or(i64::MAX, |before_ms| before_ms - 1)
+    }
+
     /// As `as_of_ms`, for pushed rows alone.
     pub fn pushed_until_ms(&self) -> i64 {
         self.pushed_ms.map_or(i64::MAX, |before_ms| before_ms - 1)

@@ -5,6 +5,7 @@
 pub mod file_task_service;
 pub mod file_worker_service;
 pub mod first_rows_service;
+pub mod idle_partitions_service;
 pub mod linux_thread;
 mod merge_turns_service;
 pub mod partition_actor;

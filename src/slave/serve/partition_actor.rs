@@ -44,6 +44,7 @@ use tracing::{debug, info, warn};
 
 use super::file_worker_service::FileWorker;
 use super::first_rows_service::FirstRowsClient;
+use super::idle_partitions_service::SharedRest;
 use super::linux_thread::SharedThread;
 use super::result_memory::ResultMemory;
 use super::snapshot_service::{self, SnapshotCopies};
@@ -87,6 +88,7 @@ pub struct PartitionParts {
     pub rewrite_turns: Arc<Semaphore>,
     pub copies: SnapshotCopies,
     pub first_rows: Arc<FirstRowsClient>,
+    pub rest: Arc<SharedRest>,
 }
 
 /// Gives the partition's report.
@@ -150,14 +152,24 @@ impl PartitionActor {
         }
     }
 
+    /// With the watermark that came while it rested.
+    fn current(&mut self) -> &mut Partition {
+        if let Some(at_ms) = self.parts.rest.take_watermark_ms() {
+            self.core.on_renewed(at_ms);
+        }
+        &mut self.core
+    }
+
     fn step(&mut self, input: Input, context: &mut Context<Self>) {
         self.posted.withdraw();
+        self.parts.rest.withdraw();
         // An idle partition's work begins with its gate's word, and ends once the sinks have their records.
         let may_rest = matches!(input, Input::CaughtUp { .. } | Input::Written(..));
         if let Input::KvSwitched(is_bypassed) = input {
             self.kv.switched(is_bypassed);
         }
-        self.core.set_cpu_share(self.parts.thread.share());
+        let share = self.parts.thread.share();
+        self.current().set_cpu_share(share);
         let directory = self.parts.directories.borrow().clone();
         self.core.set_deleted_keys(&directory.deleted_keys, self.parts.partitions);
         self.core.raise_cluster_version(directory.cluster_version);
@@ -190,6 +202,9 @@ impl PartitionActor {
         }
         if will_post {
             self.posted.post(self.core.report());
+        }
+        if let Some(rest) = self.core.rest() {
+            self.parts.rest.post(rest, directory);
         }
     }
 
@@ -467,7 +482,7 @@ impl Handler<ReadState> for PartitionActor {
 
     fn handle(&mut self, read: ReadState, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        let state = self.core.read_state_at(&read.query, read.after.as_ref(), read.commit);
+        let state = self.current().read_state_at(&read.query, read.after.as_ref(), read.commit);
         // An emission that is awaited may be due sooner.
         self.set_timer();
         state
@@ -479,7 +494,7 @@ impl Handler<ReadChangesSinceCold> for PartitionActor {
 
     fn handle(&mut self, read: ReadChangesSinceCold, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.changes_since_cold_at(&read.query, read.commit)
+        self.current().changes_since_cold_at(&read.query, read.commit)
     }
 }
 
@@ -489,8 +504,8 @@ impl Handler<ReadArchive> for PartitionActor {
     fn handle(&mut self, read: ReadArchive, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
         match read.commit {
-            Some(commit) => self.core.archived_rows_at(&read.table, commit),
-            None => self.core.archived_rows(&read.table),
+            Some(commit) => self.current().archived_rows_at(&read.table, commit),
+            None => self.current().archived_rows(&read.table),
         }
     }
 }
@@ -500,7 +515,7 @@ impl Handler<ReadMoment> for PartitionActor {
 
     fn handle(&mut self, read: ReadMoment, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.moment(&read.query)
+        self.current().moment(&read.query)
     }
 }
 
@@ -509,7 +524,7 @@ impl Handler<ReadChangedKeys> for PartitionActor {
 
     fn handle(&mut self, read: ReadChangedKeys, _: &mut Context<Self>) -> Self::Result {
         assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
-        self.core.changed_keys(read.known)
+        self.current().changed_keys(read.known)
     }
 }
 
@@ -534,7 +549,8 @@ impl Handler<CopyState> for PartitionActor {
     type Result = Result<i64, String>;
 
     fn handle(&mut self, copy: CopyState, context: &mut Context<Self>) -> Self::Result {
-        let copied = self.core.copy_for_backup(self.parts.clock.now_ms(), copy.after_ms);
+        let now_ms = self.parts.clock.now_ms();
+        let copied = self.current().copy_for_backup(now_ms, copy.after_ms);
         self.step(Input::Tick, context);
         copied
     }

@@ -51,6 +51,7 @@ impl Tiers {
     fn parts(&self) -> SlaveParts {
         SlaveParts {
             standbys: Arc::default(),
+            idle: Arc::default(),
             first_rows: sample::masters_without_rows(),
             kv: self.kv.clone(),
             hot: self.hot.clone(),
@@ -198,6 +199,7 @@ async fn an_older_owner_is_fenced_and_the_newer_one_is_right() {
         let (cold, files) = (files.cold.clone(), FileWorker::start(files, directories.clone(), 1));
         let copies = SnapshotCopies::new(cold.clone());
         let parts = PartitionParts {
+            rest: Arc::default(),
             partition: PARTITION,
             epoch,
             kv,

@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 
 use super::file_worker_service::{FilePlaces, FileWorker};
 use super::first_rows_service::FirstRowsClient;
+use super::idle_partitions_service::IdlePartitions;
 use super::linux_thread::SharedThread;
 use super::partition_actor::{ObservePartition, PartitionActor, PartitionParts, StopPartition};
 use super::result_memory::ResultMemory;
@@ -49,6 +50,7 @@ pub struct SlaveParts {
     pub metrics: Metrics,
     pub directories: DirectoryWatch,
     pub standbys: Arc<WarmStandbys>,
+    pub idle: Arc<IdlePartitions>,
     pub first_rows: Arc<FirstRowsClient>,
 }
 
@@ -125,6 +127,7 @@ impl PartitionTask for ComputeTask {
             rewrite_turns: self.rewrite_turns.clone(),
             copies: self.copies.clone(),
             first_rows: self.parts.first_rows.clone(),
+            rest: self.parts.idle.register(partition),
         };
         PartitionActor::new(parts, self.parts.standbys.take_over(partition))
     }

@@ -444,6 +444,10 @@ impl Sink for MemoryCache {
         ready(self.read_now(partition, &query)).boxed()
     }
 
+    fn renew(&self, partition: PartitionId, tip: Tip, as_of_ms: i64) -> bool {
+        self.check_up().is_ok() && write(&self.cells[usize::from(partition.0)].partition).state.renew(tip, as_of_ms)
+    }
+
     fn partition_capacity(&self) -> Option<usize> {
         Some(self.limit_bytes / self.cells.len())
     }

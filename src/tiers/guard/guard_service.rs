@@ -83,6 +83,10 @@ impl TierGuard {
         self.ownership.get().and_then(|it| it.refusal()).map_or(Ok(()), |reason| Err(self.refused(&reason)))
     }
 
+    pub fn is_in_use(&self) -> bool {
+        self.condition.borrow().refusal.is_none()
+    }
+
     pub fn tier(&self) -> Tier {
         self.tier
     }

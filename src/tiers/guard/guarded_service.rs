@@ -173,6 +173,10 @@ impl Sink for Guarded<dyn Sink> {
         self.adapter.check_definitions(catalog)
     }
 
+    fn renew(&self, partition: PartitionId, tip: Tip, as_of_ms: i64) -> bool {
+        self.guard.is_in_use() && self.adapter.renew(partition, tip, as_of_ms)
+    }
+
     fn partition_capacity(&self) -> Option<usize> {
         self.adapter.partition_capacity()
     }

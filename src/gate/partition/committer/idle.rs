@@ -3,6 +3,9 @@
 //! Invariant: the tasks are in one order, and each relies on those before it having nothing left to do. So everything is reported as
 //! counted only after the head was verified, all earlier gates are fenced, and every note and offset is committed.
 
+use holdfast_model::id::Tip;
+use holdfast_tiers::mq::Offset;
+
 use super::{ChunkBuilder, ChunkCommitter, CommitterState, Effect};
 
 /// After this many intervals of `head_check_ms`, every earlier gate has read kv's head, and so knows that it is fenced or that kv's
@@ -19,7 +22,28 @@ enum IdleTask {
     Nothing,
 }
 
+/// All that a probe needs of an idle gate. It holds until the gate's next step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GateRest {
+    pub tip: Tip,
+    /// If mq ends here, the chunks up to `tip` have all of it.
+    pub offset: Offset,
+    /// Then kv's head must be checked again, Unix milliseconds.
+    pub until_ms: i64,
+}
+
 impl ChunkCommitter {
+    /// Just after a probe that found everything committed. `None`: the next heartbeat has more to do than to probe.
+    pub fn rest(&self, now_ms: i64) -> Option<GateRest> {
+        let only_probes = self.idle_task(now_ms) == IdleTask::ProbeMq && !self.direct.has_unacknowledged();
+        let until_ms = self.head_read_ms? + self.head_check_pause_ms();
+        (only_probes && !self.is_head_check_due(now_ms)).then_some(GateRest {
+            tip: self.head.tip,
+            offset: self.head.offset,
+            until_ms,
+        })
+    }
+
     /// What is due now. The order counts: each task relies on those above it having nothing left to do.
     fn idle_task(&self, now_ms: i64) -> IdleTask {
         // mq is either caught up with, or down.
@@ -68,9 +92,12 @@ impl ChunkCommitter {
     }
 
     fn is_head_check_due(&self, now_ms: i64) -> bool {
-        // A heartbeat that is a little early counts, so that checks and probes keep their turns.
-        let pause_ms = self.limits.head_check_ms - self.limits.head_check_ms / 10;
-        self.head_read_ms.is_none_or(|read_ms| (now_ms - read_ms).abs() >= pause_ms)
+        self.head_read_ms.is_none_or(|read_ms| (now_ms - read_ms).abs() >= self.head_check_pause_ms())
+    }
+
+    /// A heartbeat that is a little early counts, so that checks and probes keep their turns.
+    fn head_check_pause_ms(&self) -> i64 {
+        self.limits.head_check_ms - self.limits.head_check_ms / 10
     }
 
     /// Are there committed direct appends to acknowledge, and has every earlier gate noticed that it is fenced? A gate that was replaced

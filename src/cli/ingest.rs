@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
@@ -18,7 +18,7 @@ use holdfast_gate::parse::number_form::NumberForm;
 use holdfast_gate::parse::row_options::RowOptions;
 use holdfast_gate::serve::table_description::TableDescription;
 use holdfast_model::schema::{Table, TableConfig};
-use holdfast_model::units::Millis;
+use holdfast_model::units::{ByteSize, Millis};
 use holdfast_runtime::clock::{self, Clock};
 use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Response, StatusCode, Url};
@@ -42,7 +42,7 @@ use super::{Outcome, output};
 /// Send the rows of a file to a table.
 ///
 /// An interrupted command can be run again, and counts nothing twice. In a table with a key, rows are upserts, so a file can be
-/// loaded any number of times. In a table without a key, repeated requests are recognised if --batch-rows and --id are the same: for
+/// loaded any number of times. In a table without a key, repeated requests are recognised if --batch-rows, --batch-bytes and --id are the same: for
 /// a day, or until a partition has received 10,000 newer ones. To count a file twice on purpose, use a different --id.
 #[derive(Debug, Args)]
 pub struct Ingest {
@@ -74,6 +74,9 @@ pub struct Ingest {
     /// Rows in each request.
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     batch_rows: u64,
+    /// The size at which a request ends, even with fewer rows [default: 8MiB].
+    #[arg(long, value_name = "SIZE")]
+    batch_bytes: Option<ByteSize>,
     /// Requests sent in parallel.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     parallel: u64,
@@ -102,6 +105,8 @@ pub struct Ingest {
 
 /// Largest request, even with fewer rows than --batch-rows.
 const BATCH_BYTES: usize = 8 << 20;
+/// Below the 1 MiB that nginx takes by default.
+const PROXY_BYTES: usize = 900 << 10;
 /// A longer row means that a quote is missing.
 const ROW_BYTES: usize = 16 << 20;
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -121,7 +126,19 @@ fn constant(text: &str) -> Result<(String, String), String> {
 }
 
 impl Ingest {
-    pub async fn run(self) -> Outcome {
+    pub async fn run(mut self) -> Outcome {
+        let may_shrink = Cell::new(false);
+        let outcome = self.load(&may_shrink).await;
+        if !may_shrink.get() {
+            return outcome;
+        }
+        eprintln!("a proxy refuses large requests; sending the file in smaller ones");
+        self.batch_bytes = Some(ByteSize(PROXY_BYTES as u64));
+        self.load(&may_shrink).await
+    }
+
+    /// `may_shrink`: set if a proxy has refused a request's size, and the file can be sent again in other requests.
+    async fn load(&self, may_shrink: &Cell<bool>) -> Outcome {
         let client = self.server.connect()?;
         let file = OpenFile::open(&self.file)?;
         let table = self.find_table(&client).await?;
@@ -142,23 +159,43 @@ impl Ingest {
         let rejects = rejects.map(|rejects| notes.reject_into(rejects?)).transpose()?;
         let (progress, check) = (LoadProgress::new(file.bytes()), file.check.clone());
         let parameters = file.parameters().into_iter().chain(self.parameters()).collect();
-        let limits = CutLimits { rows: self.batch_rows as usize, bytes: BATCH_BYTES, row_bytes: ROW_BYTES };
+        let limits = CutLimits {
+            rows: self.batch_rows as usize,
+            bytes: self.batch_bytes.map_or(BATCH_BYTES, |it| it.bytes().max(1)),
+            row_bytes: ROW_BYTES,
+        };
         let LoadRequests { cuts, rejected } =
             LoadRequests::read(file.into_rows(), Cutter::new(format, limits), check, rejects);
         let started = clock::instant();
-        let reached = Cell::new(false);
-        let sender = Sender { client, load: &self, format, parameters, as_of, began_ms, notes, progress, reached };
-        let (mut totals, failure) = sender.send_all(cuts).await;
+        let (reached, is_too_large) = Default::default();
+        let sender =
+            Sender { client, load: self, format, parameters, as_of, began_ms, notes, progress, reached, is_too_large };
+        let (totals, failure) = sender.send_all(cuts).await;
         // A load that its rows have failed is not taken up: the next one has other rows, or skips those.
         if failure.as_ref().map_or(totals.shed == 0, |failure| failure.exit == Exit::Failed) {
             journal.end();
         }
         let seconds = started.elapsed().as_secs_f64();
         sender.progress.finish();
+        // Without a key, rows in other requests would count again.
+        let can_repeat = changed_ns.is_some() && table.upsert_fingerprint.is_some() && self.batch_bytes.is_none();
+        may_shrink.set(sender.is_too_large.get() && can_repeat);
+        self.report(&sender, &table, (totals, failure), &rejected, seconds).await
+    }
+
+    async fn report(
+        &self,
+        sender: &Sender<'_>,
+        table: &Table,
+        (mut totals, failure): (Totals, Option<CommandFailure>),
+        rejected: &AtomicU64,
+        seconds: f64,
+    ) -> Outcome {
+        let format = sender.format;
         if failure.is_none() || totals.rows() > 0 {
             output::print(totals.summary(seconds))?;
         }
-        totals.remarks(format, &table).iter().for_each(|remark| eprintln!("{}", output::visible(remark)));
+        totals.remarks(format, table).iter().for_each(|remark| eprintln!("{}", output::visible(remark)));
         if let (rows @ 1.., Some(file)) = (rejected.load(Ordering::Relaxed), &self.skip_bad) {
             let (rows, file, flag) = (output::grouped(rows), file.display(), sender.as_of.flag());
             eprintln!(
@@ -176,7 +213,7 @@ impl Ingest {
                 if !self.no_wait && totals.last_rows.wait(&sender.client, &self.table).await {
                     totals.outcome.finish(&sender.client, &self.table).await;
                     totals.outcome.summary().map(output::print).transpose()?;
-                    totals.outcome.warnings(&table).iter().for_each(|it| eprintln!("{}", output::visible(it)));
+                    totals.outcome.warnings(table).iter().for_each(|it| eprintln!("{}", output::visible(it)));
                 }
                 Ok(())
             }
@@ -262,6 +299,8 @@ struct Sender<'a> {
     progress: LoadProgress,
     /// Whether the server has ever answered.
     reached: Cell<bool>,
+    /// A proxy has refused a request for its size.
+    is_too_large: Cell<bool>,
 }
 
 impl Sender<'_> {
@@ -285,7 +324,8 @@ impl Sender<'_> {
             tokio::select! {
                 cut = cuts.recv(), if room && !is_paced => match cut {
                     Some(Ok(LoadRequest { cut, is_suspect })) => {
-                        is_held = is_suspect;
+                        // If a proxy refuses the first for its size, no other is counted, and all may be cut in another way.
+                        is_held = is_suspect || cut.index == 0 && cut.body.len() > PROXY_BYTES;
                         let as_of = self.as_of.parameters(&cut, self.began_ms);
                         under_way.push(self.send(cut, as_of));
                     }
@@ -381,6 +421,14 @@ impl Sender<'_> {
     /// A final refusal, with the line in the file.
     fn refused(&self, cut: &Cut, status: StatusCode, problem: &ServerProblem) -> CommandFailure {
         let mut failure = refusal(status, problem);
+        if status == StatusCode::PAYLOAD_TOO_LARGE && problem.code.is_empty() {
+            self.is_too_large.set(true);
+            failure.message = match cut.index {
+                0 => "a proxy refuses requests of this size. Raise its limit, or use --batch-bytes 900KiB",
+                _ => "a proxy refuses requests of this size. Raise its limit, and run the same command again",
+            }
+            .into();
+        }
         if problem.code == "idempotency-key-reused" {
             failure.message = "this file was loaded before, and read in another way. To load it again, use --id NAME; a table that adds \
                                all rows up then has both readings"

@@ -51,9 +51,9 @@ pub fn routes(config: &mut web::ServiceConfig) {
     config.route("/assets/{version}/{name:.+}", web::get().to(file));
 }
 
-/// A file's address.
+/// A file's address. Like all addresses in pages it is relative, since a proxy may serve them under a path.
 pub fn asset(name: &str) -> String {
-    format!("/assets/{}/{name}", *VERSION)
+    format!("assets/{}/{name}", *VERSION)
 }
 
 /// Names the scripts of these folders, so that a browser can load them all at once.
@@ -88,14 +88,19 @@ async fn file(path: web::Path<(String, String)>) -> Result<HttpResponse, Problem
 }
 
 pub fn head(title: &str, more: &Markup) -> Markup {
+    head_below("", title, more)
+}
+
+/// `root`: the way from the page's folder to the top, such as `../`.
+pub fn head_below(root: &str, title: &str, more: &Markup) -> Markup {
     html! {
         head {
             meta charset="utf-8";
             meta name="viewport" content="width=device-width, initial-scale=1";
             meta name="color-scheme" content="light dark";
             title { (title) }
-            link rel="icon" href=(asset("icon.svg")) type="image/svg+xml";
-            link rel="stylesheet" href=(asset("shell/shell.css"));
+            link rel="icon" href={ (root) (asset("icon.svg")) } type="image/svg+xml";
+            link rel="stylesheet" href={ (root) (asset("shell/shell.css")) };
             (more)
         }
     }

@@ -227,7 +227,7 @@ fn all_routes(parts: &HttpParts, config: &mut web::ServiceConfig) {
         .configure(backup_http::routes)
         .configure(sources_http::routes)
         .route("/openapi.json", web::get().to(openapi))
-        .service(web::redirect("/docs", "/docs/"))
+        .service(web::redirect("/docs", "docs/"))
         .service(docs());
 }
 
@@ -253,7 +253,7 @@ fn query_routes(role: Result<QueryRole, Misdirected>, config: &mut web::ServiceC
 
 fn docs() -> impl actix_web::dev::HttpServiceFactory {
     // By default Swagger UI sends the document to a validator on the internet.
-    let config = SwaggerConfig::from("/openapi.json").validator_url("none").try_it_out_enabled(true);
+    let config = SwaggerConfig::from("../openapi.json").validator_url("none").try_it_out_enabled(true);
     web::scope("/docs")
         .wrap(DefaultHeaders::new().add(("Content-Security-Policy", PAGE_POLICY)))
         .service(SwaggerUi::new("/{_:.*}").config(config))

@@ -176,7 +176,7 @@ fn other_sites_need_to_be_listed_and_cannot_use_the_login() {
     log_in(SHOP).assert_problem(403, "a forged login");
     let logged_in = log_in(&own);
     let (cookie, attributes) = logged_in.header("set-cookie").and_then(|it| it.split_once("; ")).expect("a cookie");
-    assert_eq!((logged_in.header("location"), attributes), (Some("/explore"), "Path=/; HttpOnly; SameSite=Lax"));
+    assert_eq!((logged_in.header("location"), attributes), (Some("./explore"), "Path=/; HttpOnly; SameSite=Lax"));
     let with_cookie = |header| send(Method::POST, "/api/v1/query", &[("cookie", cookie), header], &query);
     assert_eq!(with_cookie(("origin", &own)).answer().rows, [[Value::from("1")]]);
     for forged in [("origin", SHOP), ("origin", "null"), ("sec-fetch-site", "same-site"), ("accept", "*/*")] {

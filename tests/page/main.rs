@@ -9,6 +9,7 @@ mod dashboard;
 mod explore;
 #[path = "../services/ports.rs"]
 mod ports;
+mod proxy;
 mod server;
 mod shop;
 mod stories;

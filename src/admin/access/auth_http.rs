@@ -314,7 +314,7 @@ fn refusal(request: &ServiceRequest, denial: &AccessDenial) -> HttpResponse {
     let mut response = match is_page {
         true => {
             let address = request.uri().path_and_query().map_or("/", |address| address.as_str());
-            login_http::form(problem.status, address, denial.reason())
+            login_http::form(problem.status, request.path(), address, denial.reason())
         }
         false => problem.error_response(),
     };

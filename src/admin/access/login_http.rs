@@ -30,7 +30,7 @@ struct Login {
 
 /// Needs `web::Data<RequestAuthorizer>`.
 pub fn routes(config: &mut web::ServiceConfig) {
-    let show = async |login: web::Query<Login>| form(StatusCode::OK, &login.next, None);
+    let show = async |login: web::Query<Login>| form(StatusCode::OK, "/login", &login.next, None);
     config
         .service(web::resource("/login").route(web::get().to(show)).route(web::post().to(log_in)))
         .service(web::resource("/logout").route(web::post().to(log_out)));
@@ -46,8 +46,8 @@ pub fn token_in_cookie(headers: &HeaderMap) -> Option<String> {
 /// Refuses a forged request. `SameSite` alone would let other ports and subdomains through.
 pub fn check_own_page(headers: &HeaderMap) -> Result<(), Problem> {
     let is_own = SentHeaders(&|name| header_text(headers, name)).is_of_own_page();
-    let detail =
-        "a login counts only for holdfast's own pages; other sites and programs send `Authorization: Bearer TOKEN`";
+    let detail = "a login counts only for holdfast's own pages; other sites and programs send `Authorization: Bearer TOKEN`. A proxy \
+         without TLS must pass the browser's host on, in `Host` or `X-Forwarded-Host`";
     if is_own { Ok(()) } else { Err(origin_forbidden(detail)) }
 }
 
@@ -58,7 +58,7 @@ async fn log_in(
 ) -> Result<HttpResponse, Problem> {
     check_own_page(request.headers())?;
     let (policy, token) = (authorizer.policy(), login.token.trim());
-    let refuse = |status, reason: &str| Ok(form(status, &login.next, Some(reason)));
+    let refuse = |status, reason: &str| Ok(form(status, "/login", &login.next, Some(reason)));
     if policy.access.is_open() {
         return refuse(StatusCode::BAD_REQUEST, "this cluster has no tokens, so its pages need no login");
     }
@@ -97,20 +97,21 @@ fn with_cookie(request: &HttpRequest, value: &str, next: &str) -> HttpResponse {
     let cookie = format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Lax{}", if has_tls { "; Secure" } else { "" });
     HttpResponse::SeeOther()
         .insert_header((header::SET_COOKIE, cookie))
-        .insert_header((header::LOCATION, next))
+        .insert_header((header::LOCATION, format!(".{next}")))
         .finish()
 }
 
-/// The login page. `reason`: why the last token was refused.
-pub fn form(status: StatusCode, next: &str, reason: Option<&str>) -> HttpResponse {
+/// The login page, to be shown at `path`. `reason`: why the last token was refused.
+pub fn form(status: StatusCode, path: &str, next: &str, reason: Option<&str>) -> HttpResponse {
+    let root = "../".repeat(path.matches('/').count().saturating_sub(1));
     let page = html! {
         (DOCTYPE)
         html lang="en" {
-            (assets_http::head("Log in – holdfast", &html! {}))
+            (assets_http::head_below(&root, "Log in – holdfast", &html! {}))
             body.login {
                 main.card {
-                    h1 { img src=(asset("icon.svg")) alt="" width="28" height="28"; "holdfast" }
-                    form method="post" action="/login" {
+                    h1 { img src={ (root) (asset("icon.svg")) } alt="" width="28" height="28"; "holdfast" }
+                    form method="post" action={ (root) "login" } {
                         input type="hidden" name="next" value=(next);
                         label for="token" { "Token" }
                         input #token name="token" type="password" required autofocus autocomplete="current-password";

@@ -80,6 +80,8 @@ const TIMEOUT_MS = 20000;
 // A node sends something every 15 s.
 const SILENCE_MS = 40000;
 const [LEAST_PAUSE_MS, MOST_PAUSE_MS] = [500, 15000];
+// A subscription without a byte for so long may be held back by a proxy. Then it is polled, and later tried again.
+const [HELD_MS, POLL_MS, POLLING_MS] = [3000, 5000, 120000];
 const MOST_TIMER_MS = 2 ** 31 - 1;
 
 /** A problem document; or, with the status 0, no answer at all. */
@@ -322,7 +324,7 @@ export class Client {
   /** @template T @param {string} path @param {object | undefined} body @param {Listener<T>} listener */
   #follow(path, body, listener) {
     const page = globalThis.document;
-    const progress = { lastId: "", failures: 0 };
+    const progress = { lastId: "", failures: 0, pollsUntil: 0 };
     let [turn, timer] = [new AbortController(), 0];
     const connect = async () => {
       clearTimeout(timer);
@@ -330,9 +332,12 @@ export class Client {
       // A hidden tab costs the server nothing.
       if (page?.hidden) return;
       const [{ signal }, node] = [turn = new AbortController(), this.#node];
-      const problem = await this.#listen(path, body, listener, progress, signal).catch(asProblem);
+      const attempt = Date.now() < progress.pollsUntil
+        ? this.#poll(path, body, listener, progress, signal)
+        : this.#listen(path, body, listener, progress, signal);
+      const problem = await attempt.catch(asProblem);
       if (signal.aborted) return;
-      if (!problem) return void connect();
+      if (!problem) return void (timer = setTimeout(connect, Date.now() < progress.pollsUntil ? POLL_MS : 0));
       const isFinal = !problem.isPassing && (problem.status !== 401 || typeof this.#source === "string");
       if (problem.isPassing) this.#leave(node);
       // Each node gets a quick try before anybody is told. Chance keeps a lost node's clients from returning at once.
@@ -355,16 +360,39 @@ export class Client {
   }
 
   /**
-   * One connection. It ends with its problem, or with null when its token is due.
+   * One plain request in place of events.
    * @template T @param {string} path @param {object | undefined} body @param {Listener<T>} listener
    * @param {{lastId: string, failures: number}} progress @param {AbortSignal} ended
+   */
+  async #poll(path, body, listener, progress, ended) {
+    const answer = await this.#ask(path.replace(/([?&])progressive=true(&|$)/, "$1"), body);
+    if (ended.aborted) return null;
+    [progress.lastId, progress.failures] = ["", 0];
+    tell(() => listener.answer(answer));
+    return null;
+  }
+
+  /**
+   * One connection. It ends with its problem, or with null when its token is due or a plain request has overtaken it.
+   * @template T @param {string} path @param {object | undefined} body @param {Listener<T>} listener
+   * @param {{lastId: string, failures: number, pollsUntil: number}} progress @param {AbortSignal} ended
    */
   async #listen(path, body, listener, progress, ended) {
     const connection = new AbortController();
     const close = () => connection.abort();
     ended.addEventListener("abort", close);
     let [silence, renewal, isDue] = [setTimeout(close, TIMEOUT_MS), 0, false];
+    const held = new AbortController();
+    const overtake = async () => {
+      if (held.signal.aborted) return;
+      const problem = await this.#poll(path, body, listener, progress, held.signal).catch(asProblem);
+      if (problem || held.signal.aborted) return;
+      [isDue, progress.pollsUntil] = [true, Date.now() + POLLING_MS];
+      close();
+    };
+    const suspicion = setTimeout(overtake, HELD_MS);
     const heard = () => {
+      held.abort();
       clearTimeout(silence);
       silence = setTimeout(close, SILENCE_MS);
     };
@@ -399,7 +427,8 @@ export class Client {
     } catch (error) {
       return isDue ? null : asProblem(error);
     } finally {
-      [silence, renewal].forEach((timer) => clearTimeout(timer));
+      [silence, renewal, suspicion].forEach((timer) => clearTimeout(timer));
+      held.abort();
       close();
     }
   }

@@ -106,10 +106,10 @@ fn respond(request: &HttpRequest, name: &str, content: &'static str) -> HttpResp
 }
 
 async fn page(authorizer: web::Data<RequestAuthorizer>) -> HttpResponse {
-    let address = |name: &str| format!("/embed/{}/{name}", *VERSION);
+    let address = |name: &str| format!("embed/{}/{name}", *VERSION);
     let files = html! {
         @for (name, _) in MODULES { link rel="modulepreload" href=(address(name)); }
-        script type="module" src="/embed.js" {}
+        script type="module" src="embed.js" {}
         (assets_http::preloads(&["shell/"]))
         script type="module" src=(asset("dashboard/page.js")) {}
     };

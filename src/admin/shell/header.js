@@ -21,15 +21,16 @@ export function showHeader(viewer) {
   const mayLeave = !ownToken() || !hasOneSeller(session);
   /** @type {Record<string, boolean>} */
   const isOffered = {
-    "/dashboard": mayLeave && hasDashboards,
-    "/explore": mayLeave && hasNumbers,
+    "dashboard": mayLeave && hasDashboards,
+    "explore": mayLeave && hasNumbers,
     // It needs the login's cookie.
-    "/": session.is_operator && !ownToken(),
+    "./": session.is_operator && !ownToken(),
   };
   element("who").textContent = session.name;
   for (const link of element("top").querySelectorAll("a")) {
-    link.hidden = !link.ariaCurrent && !isOffered[link.pathname];
-    if (link.pathname !== "/") link.onclick = (event) => follow(link, event);
+    const page = link.getAttribute("href") ?? "";
+    link.hidden = !link.ariaCurrent && !isOffered[page];
+    if (page !== "./") link.onclick = (event) => follow(link, event);
   }
 }
 

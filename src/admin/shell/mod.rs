@@ -18,9 +18,9 @@ impl Page {
 
     fn path(self) -> &'static str {
         match self {
-            Self::Dashboard => "/dashboard",
-            Self::Explore => "/explore",
-            Self::Status => "/",
+            Self::Dashboard => "dashboard",
+            Self::Explore => "explore",
+            Self::Status => "./",
         }
     }
 
@@ -57,7 +57,7 @@ pub fn header(current: Page, viewer: Option<&Viewer<'_>>, icon: &str, tools: &Ma
             }
             div #page-tools { (tools) }
             @if is_unknown || name.is_some() {
-                form #logout method="post" action="/logout" hidden[is_unknown] {
+                form #logout method="post" action="logout" hidden[is_unknown] {
                     span #who { (name.unwrap_or_default()) }
                     button { "Log out" }
                 }

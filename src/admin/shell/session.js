@@ -21,6 +21,8 @@ import { Locale } from "../dashboard/locale.js";
 
 // Longer than a query's deadline.
 const TIMEOUT_MS = 20000;
+// A proxy may serve the pages under a path.
+const ROOT = new URL(".", location.href).href.slice(0, -1);
 
 let token = "";
 
@@ -44,7 +46,8 @@ export function takeToken() {
 }
 
 export function goToLogin() {
-  location.replace(`/login?${new URLSearchParams({ next: location.pathname + location.search })}`);
+  const next = location.pathname.slice(location.pathname.lastIndexOf("/")) + location.search;
+  location.replace(`${ROOT}/login?${new URLSearchParams({ next })}`);
 }
 
 /** Its problems have their whole `document`. @param {string} method @param {string} path @param {object} [body] */
@@ -53,7 +56,7 @@ export async function send(method, path, body, accept = "application/json") {
   if (body) headers.set("Content-Type", "application/json");
   if (token) headers.set("Authorization", `Bearer ${token}`);
   const options = { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
-  const response = await fetch(path, options).catch(() => {
+  const response = await fetch(ROOT + path, options).catch(() => {
     throw new Problem(0, { detail: "the server does not answer" });
   });
   if (response.ok) return response;
@@ -79,7 +82,7 @@ export function hasOneSeller({ keys }) {
 /** The words are English; numbers, days and labels follow `lang`. @param {Session} session @param {string} lang @returns {Promise<Viewer>} */
 export async function askViewer(session, lang) {
   const clockAheadMs = session.now_ms - Date.now();
-  const client = new Client({ url: location.origin, token });
+  const client = new Client({ url: ROOT, token });
   const [catalog, en, { measures }, dashboards] = await Promise.all([
     /** @type {Promise<Catalog>} */ (get("/api/v1/metrics-catalog")),
     get("/embed/en.json"),

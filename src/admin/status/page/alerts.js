@@ -57,7 +57,7 @@
     const [summary, body] = [card.querySelector("p"), card.querySelector("tbody")];
     if (!summary || !body) return;
     try {
-      const response = await fetch("/api/v1/alerts");
+      const response = await fetch("api/v1/alerts");
       if (!response.ok) throw new Error(response.statusText);
       /** @type {{alerts: Alert[]}} */
       const { alerts } = await response.json();

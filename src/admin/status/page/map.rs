@@ -91,7 +91,7 @@ fn table(all: &[PartitionRow<'_>]) -> Markup {
                 @if is_whole { "All partitions as a table" }
                 @else { "The " (shown.len()) " partitions that are worst or furthest behind, as a table" }
             }
-            @if !is_whole { p.quiet { "All " (all.len()) " are in " a href="/api/v1/cluster" { "the JSON document" } "." } }
+            @if !is_whole { p.quiet { "All " (all.len()) " are in " a href="api/v1/cluster" { "the JSON document" } "." } }
             div.wide tabindex="0" role="region" aria-label="Partitions, a scrollable table" {
                 table {
                     caption.hidden { "Partitions with owner, standby, epoch, lag and state" }

@@ -60,7 +60,7 @@ function judged({ quality: it, rows, took_us }) {
 async function run() {
   const turn = ++asked, text = sql.value;
   try {
-    const reply = await call("/api/v1/query", { sql: text });
+    const reply = await call("api/v1/query", { sql: text });
     if (turn !== asked) return;
     answer.replaceChildren(...(reply.rows.length ? [table(reply)] : []));
     quality.textContent = reply.rows.length ? judged(reply) : `${judged(reply)}. Nothing to show yet.`;
@@ -74,7 +74,7 @@ async function run() {
 
 // The precomputed queries, and how many of all would survive an outage of cold.
 async function listAhead() {
-  const { ahead: found, ahead_totals: totals, ahead_error: error } = await call("/api/v1/queries?top=20");
+  const { ahead: found, ahead_totals: totals, ahead_error: error } = await call("api/v1/queries?top=20");
   const days = ["yesterday", "today"].filter((day) => totals?.[day].queries);
   const share = (day) => `${Math.floor(1000 * totals[day].precomputed / totals[day].queries) / 10} % of ${day}’s ${totals[day].queries.toLocaleString("en")}`;
   const survival = days.length ? `: ${days.map(share).join(" and ")} cold queries would survive an outage` : "";
@@ -105,7 +105,7 @@ if (ask) {
   sql.addEventListener("keydown", (event) => { if (event.key === "Enter" && !event.shiftKey) { event.preventDefault(); run(); } });
   ahead.addEventListener("toggle", () => { if (ahead.open) listAhead().catch(() => {}); });
   listAhead().catch(() => {});
-  call("/api/v1/metrics-catalog").then(offer, (error) => {
+  call("api/v1/metrics-catalog").then(offer, (error) => {
     // An operator's token need not see the numbers.
     if (error.status === 403) ask.hidden = true;
     quality.textContent = `✖ ${error.message}`;

@@ -38,7 +38,7 @@ pub fn numbers(view: &ClusterView, may_get: &dyn Fn(&str) -> bool) -> Markup {
             section.card.of-numbers aria-labelledby="numbers-title" {
                 h2 #numbers-title { "Numbers" }
                 @if is_here {
-                    p { a href="/explore" { "Explore them as charts" } }
+                    p { a href="explore" { "Explore them as charts" } }
                     noscript {
                         p { "The box for queries needs JavaScript. In a terminal: " code { "holdfast query \"select * from …\"" } }
                     }

@@ -94,7 +94,7 @@ document.addEventListener("keydown", (event) => {
   choose(Math.min(all.length - 1, Math.max(0, start + moves[event.key])));
 });
 
-const events = new EventSource("/api/v1/events?as=parts");
+const events = new EventSource("api/v1/events?as=parts");
 events.addEventListener("parts", (event) => {
   const update = JSON.parse(event.data);
   lastEventMs = Date.now();

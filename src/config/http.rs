@@ -75,6 +75,9 @@ pub struct JwtSettings {
     /// For HS256.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
+    /// Tokens may be signed with this one instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_secret: Option<Secret>,
     /// For RS256 and ES256: PEM, or a JSON Web Key Set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_keys: Option<PathBuf>,
@@ -91,15 +94,17 @@ pub struct JwtSettings {
 
 impl JwtSettings {
     pub fn has_keys(&self) -> bool {
-        self.secret.is_some() || self.public_keys.is_some() || self.jwks_url.is_some()
+        self.secret.is_some() || self.accepted_secret.is_some() || self.public_keys.is_some() || self.jwks_url.is_some()
     }
 
     /// The first invalid key, and why it is invalid.
     fn complaint(&self) -> Option<(&'static str, String)> {
-        if let Some(Secret::Text(secret)) = &self.secret
-            && let Err(reason) = VerifyingKey::of_secret(secret.trim())
-        {
-            return Some(("secret", reason));
+        for (key, secret) in [("secret", &self.secret), ("accepted_secret", &self.accepted_secret)] {
+            if let Some(Secret::Text(secret)) = secret
+                && let Err(reason) = VerifyingKey::of_secret(secret.trim())
+            {
+                return Some((key, reason));
+            }
         }
         if self.jwks_url.as_ref().is_some_and(|address| !is_authentic(address)) {
             return Some(("jwks_url", "an https:// address is needed, or an http:// one on loopback".into()));

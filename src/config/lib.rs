@@ -159,6 +159,9 @@ pub struct ClusterSettings {
     pub timezone: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
+    /// Other nodes may prove this one instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_secret: Option<Secret>,
     pub masters: Vec<HostPort>,
     /// `None`: it rises by itself after an upgrade.
     #[serde(default, deserialize_with = "known_version", skip_serializing_if = "Option::is_none")]
@@ -181,7 +184,7 @@ impl ClusterSettings {
         let table = toml::Table::try_from(self).expect("plain values are TOML");
         table
             .into_iter()
-            .filter(|(key, _)| !["secret", "masters", "version"].contains(&key.as_str()))
+            .filter(|(key, _)| !["secret", "accepted_secret", "masters", "version"].contains(&key.as_str()))
             .map(|(key, value)| (format!("[cluster] {key}"), value.to_string()))
             .collect()
     }

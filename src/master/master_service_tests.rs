@@ -29,7 +29,13 @@ async fn eventually(what: &str, is_so: impl Fn() -> bool) {
 
 fn identity(name: &str) -> Identity {
     let me = Peer { name: name.into(), roles: vec![], addresses: Vec::new(), boot: 1 };
-    Identity { cluster: "shop".into(), secret: "secret".into(), shared_settings: Fingerprint::default(), me }
+    Identity {
+        cluster: "shop".into(),
+        secret: "secret".into(),
+        accepted_secret: None,
+        shared_settings: Fingerprint::default(),
+        me,
+    }
 }
 
 fn address(number: u8) -> String {

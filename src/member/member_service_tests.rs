@@ -19,7 +19,13 @@ const TASK: Task = Task::Gate(PartitionId(0));
 
 fn identity(name: &str) -> Identity {
     let me = Peer { name: name.into(), roles: Vec::new(), addresses: Vec::new(), boot: 1 };
-    Identity { cluster: "shop".into(), secret: b"secret".to_vec(), shared_settings: Fingerprint::default(), me }
+    Identity {
+        cluster: "shop".into(),
+        secret: b"secret".to_vec(),
+        accepted_secret: None,
+        shared_settings: Fingerprint::default(),
+        me,
+    }
 }
 
 fn profile() -> NodeProfile {

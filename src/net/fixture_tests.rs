@@ -120,7 +120,7 @@ pub fn identity(name: &str) -> Identity {
 pub fn identity_with(name: &str, secret: &str, partitions: &str) -> Identity {
     let me = Peer { name: name.into(), roles: vec!["slave".into()], addresses: Vec::new(), boot: 1 };
     let agreed = Fingerprint::new([("[cluster] partitions", partitions), ("timezone", "UTC")]);
-    Identity { cluster: "shop".into(), secret: secret.into(), shared_settings: agreed, me }
+    Identity { cluster: "shop".into(), secret: secret.into(), accepted_secret: None, shared_settings: agreed, me }
 }
 
 /// Waits until the link's state matches.

@@ -83,7 +83,13 @@ fn the_decoder_refuses_half_a_million_hostile_frames_and_holds_no_more_than_one(
 }
 
 fn credentials(secret: &str) -> Credentials {
-    Credentials { cluster: "shop".into(), node: "b".into(), secret: secret.into(), binding: Vec::new() }
+    Credentials {
+        cluster: "shop".into(),
+        node: "b".into(),
+        secret: secret.into(),
+        accepted_secret: None,
+        binding: Vec::new(),
+    }
 }
 
 /// A valid message, usually damaged.

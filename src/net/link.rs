@@ -22,6 +22,8 @@ pub struct Identity {
     pub cluster: String,
     /// Empty if there is none, which is allowed on loopback only.
     pub secret: Vec<u8>,
+    /// Other nodes may prove this one instead, while the secret is rotated.
+    pub accepted_secret: Option<Vec<u8>>,
     pub shared_settings: Fingerprint,
     pub me: Peer,
 }

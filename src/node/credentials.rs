@@ -162,9 +162,10 @@ fn read_policy(http: &HttpSettings, folder: &Path) -> Result<HttpPolicy, NodeErr
 
 fn read_signed_tokens(http: &HttpSettings, folder: &Path) -> Result<SignedTokens, NodeError> {
     let (jwt, mut keys) = (&http.jwt, Vec::new());
-    if let Some(secret) = &jwt.secret {
-        let key = secret.reveal(folder).map_err(|error| error.to_string()).and_then(|it| VerifyingKey::of_secret(&it));
-        keys.push(key.map_err(|reason| NodeError::Credential { key: "[http.jwt] secret", reason })?);
+    for (key, secret) in [("[http.jwt] secret", &jwt.secret), ("[http.jwt] accepted_secret", &jwt.accepted_secret)] {
+        let Some(secret) = secret else { continue };
+        let read = secret.reveal(folder).map_err(|error| error.to_string()).and_then(|it| VerifyingKey::of_secret(&it));
+        keys.push(read.map_err(|reason| NodeError::Credential { key, reason })?);
     }
     if let Some(file) = jwt.public_keys.as_ref().map(|file| folder.join(file)) {
         let read =

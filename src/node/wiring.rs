@@ -70,6 +70,9 @@ pub fn identity(
     secrets: &Path,
 ) -> Result<Identity, NodeError> {
     let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal(secrets)).transpose();
+    let accepted = config.cluster.accepted_secret.as_ref().map(|secret| secret.reveal(secrets)).transpose();
+    let accepted = accepted
+        .map_err(|error| NodeError::Credential { key: "[cluster] accepted_secret", reason: error.to_string() })?;
     let mut agreed = config.cluster.agreed();
     // Nodes that use other services would neither find nor fence each other.
     agreed.extend(config.tiers.agreed());
@@ -78,6 +81,8 @@ pub fn identity(
     Ok(Identity {
         cluster: config.cluster.name.clone(),
         secret: secret.map_err(NodeError::Secret)?.unwrap_or_default().into_bytes(),
+        // Anybody could prove an empty one.
+        accepted_secret: accepted.filter(|secret| !secret.is_empty()).map(String::into_bytes),
         shared_settings: Fingerprint::new(agreed),
         me: Peer {
             name: node.name.to_string(),

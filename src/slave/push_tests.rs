@@ -36,7 +36,13 @@ const PARTITION: PartitionId = PartitionId(0);
 
 fn identity(name: &str) -> Identity {
     let me = Peer { name: name.into(), roles: Vec::new(), addresses: Vec::new(), boot: 1 };
-    Identity { cluster: "shop".into(), secret: b"secret".to_vec(), shared_settings: Fingerprint::default(), me }
+    Identity {
+        cluster: "shop".into(),
+        secret: b"secret".to_vec(),
+        accepted_secret: None,
+        shared_settings: Fingerprint::default(),
+        me,
+    }
 }
 
 fn owners(local: &LocalPartitions) -> LocalOwners {

@@ -75,7 +75,13 @@ fn net(name: &str, config: &Config, handler: Arc<dyn Handler>) -> TcpNet {
     let boot = u128::from(BOOTS.fetch_add(1, Ordering::Relaxed));
     let me = Peer { name: name.into(), roles: vec![], addresses: vec![], boot };
     let agreed = Fingerprint::new([("partitions", "4")]);
-    let identity = Identity { cluster: "shop".into(), secret: b"secret".to_vec(), shared_settings: agreed, me };
+    let identity = Identity {
+        cluster: "shop".into(),
+        secret: b"secret".to_vec(),
+        accepted_secret: None,
+        shared_settings: agreed,
+        me,
+    };
     TcpNet::new(identity, config.net.clone(), ".".as_ref(), Clock::System, handler).unwrap()
 }
 
@@ -136,7 +142,7 @@ impl RemoteStoreNodes {
 
 /// Counts the calls to the store.
 pub struct Counted {
-    server: Arc<TierServer>,
+    pub server: Arc<TierServer>,
     pub calls: AtomicUsize,
     pub streams: AtomicUsize,
 }

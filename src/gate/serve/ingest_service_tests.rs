@@ -46,7 +46,13 @@ fn catalog(columns: &str) -> Arc<Catalog> {
 
 fn identity(name: &str) -> Identity {
     let me = Peer { name: name.into(), roles: Vec::new(), addresses: Vec::new(), boot: 1 };
-    Identity { cluster: "shop".into(), secret: b"secret".to_vec(), shared_settings: Fingerprint::default(), me }
+    Identity {
+        cluster: "shop".into(),
+        secret: b"secret".to_vec(),
+        accepted_secret: None,
+        shared_settings: Fingerprint::default(),
+        me,
+    }
 }
 
 fn directory(version: u64, owner: Option<&str>) -> Arc<Directory> {

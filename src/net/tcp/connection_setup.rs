@@ -206,8 +206,8 @@ impl ConnectionSetup {
     }
 
     fn credentials(&self, binding: Vec<u8>) -> Credentials {
-        let Identity { cluster, secret, me, .. } = &self.identity;
-        Credentials { cluster: cluster.clone(), node: me.name.clone(), secret: secret.clone(), binding }
+        let Identity { cluster, secret, accepted_secret, me, .. } = self.identity.clone();
+        Credentials { cluster, node: me.name, secret, accepted_secret, binding }
     }
 
     fn hello(&self) -> Hello {

@@ -46,6 +46,8 @@ pub struct Credentials {
     pub node: String,
     /// Empty on loopback without a secret: the exchange is the same, but proves nothing.
     pub secret: Vec<u8>,
+    /// A dialer may prove this one instead, and is answered with it.
+    pub accepted_secret: Option<Vec<u8>>,
     /// Equal only on both ends of one TLS session; empty without TLS.
     pub binding: Vec<u8>,
 }
@@ -152,8 +154,11 @@ impl HandshakeListener {
     }
 
     /// Verifies the dialer's proof; returns its name and our proof to send.
-    pub fn verify(self, proof: &[u8]) -> Result<(String, Bytes), HandshakeError> {
-        self.transcript.verify(&self.credentials, Side::Dialer, proof)?;
+    pub fn verify(mut self, proof: &[u8]) -> Result<(String, Bytes), HandshakeError> {
+        if let Err(error) = self.transcript.verify(&self.credentials, Side::Dialer, proof) {
+            self.credentials.secret = self.credentials.accepted_secret.take().ok_or(error)?;
+            self.transcript.verify(&self.credentials, Side::Dialer, proof)?;
+        }
         let ours = self.transcript.proof(&self.credentials, Side::Listener).finalize().into_bytes();
         Ok((self.transcript.dialer, Bytes::copy_from_slice(ours.as_slice())))
     }

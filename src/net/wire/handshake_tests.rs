@@ -1,7 +1,13 @@
 use super::*;
 
 fn credentials(node: &str, secret: &str) -> Credentials {
-    Credentials { cluster: "shop".into(), node: node.into(), secret: secret.into(), binding: Vec::new() }
+    Credentials {
+        cluster: "shop".into(),
+        node: node.into(),
+        secret: secret.into(),
+        accepted_secret: None,
+        binding: Vec::new(),
+    }
 }
 
 /// Runs the whole handshake. Returns the peer's name as each side knows it at the end.
@@ -108,4 +114,23 @@ fn names_that_would_garble_a_log_are_malformed() {
     for name in [&b""[..], b"two\nlines", b"\xff", &[b'x'; 129]] {
         assert_eq!(listen(&message(name)), Err(HandshakeError::Malformed), "{name:?}");
     }
+}
+
+#[test]
+fn nodes_at_neighbouring_steps_of_a_rotation_meet_and_others_do_not() {
+    let steps = [("old", None), ("old", Some("new")), ("new", Some("old")), ("new", None)];
+    let at = |node, step: usize| Credentials {
+        accepted_secret: steps[step].1.map(Vec::from),
+        ..credentials(node, steps[step].0)
+    };
+    let meet = |dialer, listener| {
+        let (dialer, opening) = HandshakeDialer::start(at("a", dialer), [1; NONCE_BYTES]);
+        let (listener, challenge) = HandshakeListener::start(at("b", listener), [2; NONCE_BYTES], &opening)?;
+        let (dialer, proof) = dialer.answer_challenge(&challenge)?;
+        dialer.verify(&listener.verify(&proof)?.1)
+    };
+    for step in 0..3 {
+        assert_eq!([meet(step, step + 1), meet(step + 1, step)], [Ok("b".into()), Ok("b".into())]);
+    }
+    assert_eq!([meet(0, 3), meet(1, 3), meet(2, 0)], [const { Err(HandshakeError::Proof) }; 3]);
 }

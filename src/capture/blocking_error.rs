@@ -99,6 +99,8 @@ pub enum WorkError {
         tier: Tier,
         reason: String,
     },
+    /// Likewise. This node's disk is the cause.
+    DiskFailed(String),
     Blocked(BlockingError),
     /// The log file ends in the middle of an event. If the server has started another file since, it crashed there.
     TruncatedLog(BlockingError),
@@ -123,7 +125,10 @@ impl WorkError {
 
     pub fn to_text(&self) -> String {
         match self {
-            Self::Failed(reason) | Self::TierFailed { reason, .. } | Self::ServerIdConflict(reason) => reason.clone(),
+            Self::Failed(reason)
+            | Self::DiskFailed(reason)
+            | Self::TierFailed { reason, .. }
+            | Self::ServerIdConflict(reason) => reason.clone(),
             Self::Blocked(error) | Self::TruncatedLog(error) => error.to_string(),
             Self::Fenced => "another node captures the source".to_owned(),
         }

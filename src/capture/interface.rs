@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
-use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 
@@ -15,6 +14,7 @@ use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
 use crate::join::key_match::KeyMatch;
+use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
@@ -192,8 +192,8 @@ pub struct CutChanges {
 
 /// Buffers a log's changes. They survive a lost connection.
 pub trait SourceLog: Send + Sync {
-    /// `epoch`: the owner's, since a former one may still read.
-    fn open<'a>(&'a mut self, epoch: Epoch, published: Published<'a>) -> Work<'a, ()>;
+    /// A former owner may still read.
+    fn open<'a>(&'a mut self, owner: LogOwner, published: Published<'a>) -> Work<'a, ()>;
 
     fn close(&mut self);
 

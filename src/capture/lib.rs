@@ -28,6 +28,7 @@ pub mod cascade;
 pub mod checkpoint;
 pub mod compare;
 pub mod join;
+pub mod log_owner;
 
 pub mod interface;
 #[cfg(feature = "drivers")]

@@ -126,9 +126,12 @@ async fn examine_source(loaded: &Loaded, source: &SourceSettings) -> Result<(Str
     let source = source.clone().in_folder(&loaded.folder);
     match check_source(&source, password.as_deref(), &tables, &loaded.config.capture).await {
         Ok(found) => Ok(found),
-        Err(WorkError::Failed(reason) | WorkError::TierFailed { reason, .. } | WorkError::ServerIdConflict(reason)) => {
-            Err(format!("{reason}; check the source's url, and whether the server is running"))
-        }
+        Err(
+            WorkError::Failed(reason)
+            | WorkError::DiskFailed(reason)
+            | WorkError::TierFailed { reason, .. }
+            | WorkError::ServerIdConflict(reason),
+        ) => Err(format!("{reason}; check the source's url, and whether the server is running")),
         Err(WorkError::Blocked(stop) | WorkError::TruncatedLog(stop)) => Err(stop.to_string()),
         Err(WorkError::Fenced) => Err("another node captures it".to_owned()),
     }

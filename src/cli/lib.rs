@@ -43,6 +43,7 @@ mod queries;
 mod queries_ahead;
 mod query;
 mod restore;
+mod restore_copy;
 mod restore_gap;
 mod serve;
 mod shop;

@@ -15,7 +15,7 @@ use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::{PartitionId, Tip};
 use holdfast_model::push_history::RestorePoint;
 use holdfast_node::external::{AdapterDeps, Externals};
-use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store};
+use holdfast_node::{COLD_FOLDER, LOCK_FILE, record_store, roll_call};
 use holdfast_runtime::audit_service::AuditEntry;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::{durable, linux_process};
@@ -32,8 +32,12 @@ use holdfast_tiers::mq::Offset;
 use super::backup_store::{BackupManifest, BackupStore, SavedPartition, TRANSFERS};
 use super::config::File;
 use super::failure::{CommandFailure, Exit};
+use super::restore_copy;
 use super::restore_gap::{self, GapChoice};
 use super::{Outcome, output, serve};
+
+const STILL_RUNS: &str =
+    "stop all its nodes first. For a copy beside it, restore a backup with --copy into another place";
 
 /// Restore a backup into a new data folder, or into empty cold storage ([tiers.cold]). Then start holdfast on it.
 ///
@@ -49,6 +53,9 @@ pub struct RestoreArgs {
     /// Copy nothing: let new masters take over cold storage ([tiers.cold]) as it is. All former nodes must be stopped.
     #[arg(long, conflicts_with_all = ["source", "backup"])]
     from_cold: bool,
+    /// Make a copy for staging or a rehearsal: it calls no webhook of the original, and leaves its replication slots alone.
+    #[arg(long, conflicts_with = "from_cold")]
+    copy: bool,
     /// When answers are not exact until `holdfast confirm-rows`, because later pushed rows are missing.
     #[arg(long, default_value = "known", value_name = "WHEN")]
     gap: GapChoice,
@@ -138,6 +145,9 @@ impl RestoreArgs {
             }
             self.check_anything_is_left(&loaded, &services).await?;
             let cold = self.open_cold(&loaded, &services)?;
+            if services.cold.is_some() && roll_call::is_answered(&*cold).await.map_err(failed)? {
+                return Err(failed(format!("a running cluster uses {}: {STILL_RUNS}", config.tiers.cold.url)));
+            }
             audited("cold storage as it is", release(&*cold, &loaded, self.gap)).await?;
             return output::print("the next masters that start take over cold storage; give them new data folders\n");
         };
@@ -148,6 +158,7 @@ impl RestoreArgs {
         let decisions = MasterDecisions { cluster_id: None, ..record.decisions };
         let mut record = ClusterRecord { partitions: config.cluster.partitions, decisions, ..record };
         check_settings(&record, &loaded)?;
+        let notes = restore_copy::separate(&mut record, config, self.copy)?;
         self.check_empty(&loaded, &services).await?;
         let is_gap = match self.gap {
             GapChoice::Known => restore_gap::lacks_known_rows(&store, &manifest).await?,
@@ -174,7 +185,10 @@ impl RestoreArgs {
                 format!("start holdfast with --data {}{}", self.data.display(), config.unwrap_or_default())
             }
         };
-        output::print(format!("backup {name} is restored: {} files; {next}\n{missing}", manifest.files().count()))
+        output::print(format!(
+            "backup {name} is restored: {} files; {next}\n{missing}{notes}",
+            manifest.files().count()
+        ))
     }
 
     /// The backup's record gets the deleted keys of all later ones: who was erased stays so.

@@ -57,6 +57,7 @@ fn headline(view: &ClusterView, width: usize) -> String {
         name = "also";
     }
     line("failover", &view.redundancy.words(view));
+    view.availability.words().iter().for_each(|words| line("sellers", &format!("of their dashboards, {words}")));
     for note in &view.notes {
         line("note", &format!("{}. {}", said(note), note.advice));
     }

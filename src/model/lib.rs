@@ -11,6 +11,7 @@ mod aggregate_values;
 pub mod alert;
 pub mod applied;
 pub mod arrival;
+pub mod availability;
 pub mod batch;
 pub mod binary_number;
 pub mod block;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::availability::DashboardCounts;
 use super::codec::CodecError;
 use super::format::former;
 use super::format::lead::{Lead, WithLead};
@@ -91,6 +92,8 @@ pub const EMBEDDED: &str = "embedded";
 pub const DOCUMENTS: &str = "documents";
 /// The `kind` of a further report on cold: whether the node could be the store of a log in a bucket.
 pub const LOG_BUCKET: &str = "log bucket";
+/// The `kind` of a further report on cold: a lifecycle rule of its bucket, or of the log's, removes objects.
+pub const EXPIRY: &str = "lifecycle rule";
 /// The `kind` of a further report on mq: the node does not reach the leaders of some partitions.
 pub const LEADERS: &str = "leaders";
 
@@ -126,6 +129,8 @@ pub enum Endpoint {
         address: String,
     },
     Source(Arc<str>),
+    /// The node's own data folder. It is reached while it can be written.
+    Disk,
 }
 
 /// Whether a node's last attempt has reached each endpoint. One that it does not try is left out.
@@ -183,6 +188,9 @@ pub struct NodeReport {
     /// Sent from cluster version 6 on.
     #[serde(skip)]
     pub reaches: Reachability,
+    /// That its clients have asked for, in the last `availability::DAYS`.
+    #[serde(skip)]
+    pub dashboards: DashboardCounts,
     /// As the node knows it. Decides the report's form.
     #[serde(skip)]
     pub cluster_version: ClusterVersion,
@@ -192,6 +200,7 @@ const UNDELIVERED: SectionTag<Option<String>> = SectionTag::ignorable(1);
 const ROWS_WITHOUT_OWNER: SectionTag<BTreeMap<String, RowsWithoutOwner>> = SectionTag::ignorable(20);
 const REACHES: SectionTag<Reachability> = SectionTag::ignorable(50);
 const FAILING_TIERS: SectionTag<BTreeMap<Task, Tier>> = SectionTag::ignorable(51);
+const DASHBOARDS: SectionTag<DashboardCounts> = SectionTag::ignorable(52);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
@@ -200,6 +209,7 @@ impl WithLead for NodeReport {
         lead.sections.put(UNDELIVERED, &self.undelivered);
         lead.sections.put(ROWS_WITHOUT_OWNER, &self.rows_without_owner);
         lead.sections.put(REACHES, &self.reaches);
+        lead.sections.put(DASHBOARDS, &self.dashboards);
         let failing = self.tasks.iter().filter_map(|report| Some((report.task.clone(), report.failing_tier?)));
         lead.sections.put(FAILING_TIERS, &failing.collect());
         if !lead.version.has_sections() {
@@ -214,6 +224,7 @@ impl WithLead for NodeReport {
         self.undelivered = lead.sections.take(UNDELIVERED)?;
         self.rows_without_owner = lead.sections.take(ROWS_WITHOUT_OWNER)?;
         self.reaches = lead.sections.take(REACHES)?;
+        self.dashboards = lead.sections.take(DASHBOARDS)?;
         let failing_tiers = lead.sections.take(FAILING_TIERS)?;
         for report in &mut self.tasks {
             report.failing_tier = failing_tiers.get(&report.task).copied();

@@ -58,6 +58,10 @@ pub const COPY_STATE: u16 = 20;
 
 /// A standby asks a partition's owner when it saved its last snapshot.
 pub const LAST_SNAPSHOT: u16 = 21;
+/// A standby asks the partition's owner where its rows are.
+pub const FOLLOW_ROWS: u16 = 23;
+/// Query nodes ask a standby for that, while no owner answers.
+pub const LAST_ROWS: u16 = 24;
 /// A gate asks a partition's owner how far it may trim mq.
 pub const LIMIT_TRIM: u16 = 22;
 

@@ -24,6 +24,7 @@ use holdfast_config::{Config, SecretError};
 use holdfast_member::member_service::Member;
 use holdfast_member::task_run::TaskRun;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::definition_set::DefinitionSet;
 use holdfast_model::id::Epoch;
 use holdfast_model::task::{SourceOrder, Task};
@@ -60,6 +61,7 @@ struct Shared {
     calendar: Calendar,
     mq: Arc<dyn Mq>,
     checkpoints: Arc<MasterCheckpoints>,
+    cluster: Arc<OnceLock<ClusterId>>,
     gates: OnceLock<Arc<dyn DirectGates>>,
     owners: OnceLock<Arc<CountedTables>>,
     cold: Arc<dyn Cold>,
@@ -129,6 +131,7 @@ impl Captures {
             calendar: catalog.calendar().clone(),
             mq,
             checkpoints: Arc::default(),
+            cluster: Arc::default(),
             gates: OnceLock::new(),
             owners: OnceLock::new(),
             join_folder: JoinFolder::new(folder, cold.clone(), config.capture.join_filter_bytes()),
@@ -148,6 +151,10 @@ impl Captures {
         let _ = self.shared.gates.set(gates);
         let _ = self.shared.owners.set(Arc::new(owners));
         self.shared.checkpoints.masters.connect(member);
+    }
+
+    pub fn set_cluster(&self, cluster: ClusterId) {
+        self.shared.cluster.get_or_init(|| cluster);
     }
 
     /// Captures of sources whose tables have changed begin again from their checkpoints, with the new ones.
@@ -249,6 +256,7 @@ impl Captures {
             settings: shared.settings.clone(),
             partitions: shared.partitions,
             epoch,
+            cluster: shared.cluster.clone(),
             mq: shared.mq.clone(),
             gates: shared.gates.get().cloned(),
             checkpoints: shared.checkpoints.clone(),

@@ -78,7 +78,10 @@ impl NodeDefinitions {
     /// To be called with each directory, before the tasks in it are run.
     pub fn follow(&self, directory: &Directory) {
         // First, since new definitions make tables in hot.
-        directory.cluster_id.into_iter().for_each(|cluster| self.tiers.stamps.set_cluster(cluster));
+        if let Some(cluster) = directory.cluster_id {
+            self.tiers.stamps.set_cluster(cluster);
+            self.captures.iter().for_each(|captures| captures.set_cluster(cluster));
+        }
         if let Some(definitions) = &directory.definitions {
             if lock(&self.in_force).version != definitions.version {
                 // Alerts are checked against the metrics, so they are not given out while those change.

@@ -12,7 +12,7 @@ use holdfast_admin::status::service_redundancy::ServiceRedundancy;
 use holdfast_config::{Config, TierKind};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::mode::Tier;
-use holdfast_model::report::{DOCUMENTS, TierReport};
+use holdfast_model::report::{DOCUMENTS, EXPIRY, TierReport};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::Sink;
@@ -253,6 +253,12 @@ impl Externals {
     /// `None`: documents are written, or there are none.
     pub fn documents_report(&self) -> Option<TierReport> {
         Some(TierReport::further(Tier::Cold, DOCUMENTS, Some(self.cold.as_ref()?.documents_trouble()?)))
+    }
+
+    /// `None`: no bucket has announced a lifecycle rule.
+    pub fn expiry_report(&self) -> Option<TierReport> {
+        let expiry = |it: &Arc<External>| if let Adapter::S3(bucket) = &it.adapter { bucket.expiry() } else { None };
+        Some(TierReport::further(Tier::Cold, EXPIRY, Some(self.all.iter().find_map(expiry)?)))
     }
 
     /// Keeps the state of the services up to date, for as long as the node runs.

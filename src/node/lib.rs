@@ -3,15 +3,19 @@
 //! Invariant: a node that is ready runs all of its tasks. A node that has stopped has lost nothing that it
 //! acknowledged. `main` and tests build nodes in the same way, one or several in a process.
 
+mod availability_log;
 mod backups;
+mod bucket_probe;
 mod captures;
 mod cluster;
 mod cold_copies;
 mod configured_sources;
 mod credentials;
+mod cut_off;
 mod dashboard_owners;
 mod data_dir;
 mod definitions;
+mod disk_probe;
 #[cfg_attr(not(feature = "drivers"), path = "drivers_missing.rs")]
 mod drivers;
 mod dropped_sources;
@@ -33,6 +37,7 @@ pub mod record_store;
 mod recovery;
 mod rejoining;
 mod roles;
+pub mod roll_call;
 mod server_probes;
 mod service_admission;
 mod service_agreement;

@@ -23,6 +23,8 @@ use holdfast_runtime::metrics::{Metrics, SourceTableLabel, TaskLabel};
 use holdfast_slave::partition::events::PartitionReport;
 use holdfast_slave::partition::phase::PartitionPhase;
 
+use super::availability_log::AvailabilityLog;
+use super::disk_probe::DiskProbe;
 use super::roles::Roles;
 use super::source_probes::SourceProbes;
 use super::task_reports::{AwayTiers, KnownReports, Reports};
@@ -41,6 +43,8 @@ pub struct Observed {
     pub differences: Arc<Differences>,
     pub alerts: Option<Arc<Alerts>>,
     pub source_probes: Option<Arc<SourceProbes>>,
+    pub disk: Arc<DiskProbe>,
+    pub availability: Arc<AvailabilityLog>,
     pub clock: Clock,
     pub metrics: Metrics,
 }
@@ -88,6 +92,10 @@ impl Observer {
             erased: Mutex::default(),
             is_sampled: AtomicBool::new(false),
         }
+    }
+
+    pub fn availability(&self) -> Arc<AvailabilityLog> {
+        self.observed.availability.clone()
     }
 
     async fn ask(&self) -> Reports {
@@ -146,6 +154,7 @@ impl Observer {
         tiers.iter_mut().zip(sampled.call_rates).for_each(|(tier, calls)| tier.calls = calls);
         let mut reaches = self.observed.tiers.reaches();
         reaches.extend(self.observed.source_probes.iter().flat_map(|probes| probes.results()));
+        reaches.extend(self.observed.disk.result());
         NodeReport {
             at_ms: self.observed.clock.now_ms(),
             started_ms: self.started_ms,
@@ -159,6 +168,7 @@ impl Observer {
             tiers,
             rows_without_owner: rows_without_owner(&reports),
             reaches,
+            dashboards: self.observed.availability.recent(),
             differences: self.observed.differences.recent(self.observed.clock.now_ms()),
             undelivered: self.observed.alerts.as_ref().and_then(|alerts| alerts.undelivered()),
             cluster_version: self.observed.directories.borrow().cluster_version,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use actix::Addr;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use holdfast_capture::capture_service::CaptureReport;
 use holdfast_config::Config;
 use holdfast_gate::partition::direct_delay;
@@ -293,8 +293,8 @@ impl Tasks for Roles {
                 std::future::ready(()).boxed()
             }
             (Task::Store, ..) => {
-                self.store.iter().for_each(|store| store.release(epoch.number()));
-                std::future::ready(()).boxed()
+                let released = self.store.clone().map(|store| tokio::spawn(store.release(epoch.number(), !is_lost)));
+                OptionFuture::from(released).map(drop).boxed()
             }
             _ => std::future::ready(()).boxed(),
         }

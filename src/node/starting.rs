@@ -27,9 +27,10 @@ use holdfast_net::tcp::TcpNet;
 use holdfast_query::read::differences::Differences;
 use holdfast_rpc::counted_service::{self, CountedTables};
 use holdfast_rpc::direct_append_service::{self, ClusterGates};
+use holdfast_rpc::last_rows_service::StandbyRowsParts;
 use holdfast_rpc::push_service::PushService;
 use holdfast_rpc::sources_service::{self, ClusterSources};
-use holdfast_rpc::{commit_reads_service, copy_service, state_service, without_owner_service};
+use holdfast_rpc::{commit_reads_service, copy_service, last_rows_service, state_service, without_owner_service};
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_slave::serve::standby_service;
@@ -39,12 +40,15 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinHandle;
 use tracing::info;
 
+use super::availability_log::AvailabilityLog;
 use super::captures::Captures;
 use super::cluster::{ClusterKnowledge, OperatorRequests};
 use super::cold_copies::ColdCopies;
 use super::credentials::NodeCredentials;
+use super::cut_off::CutOff;
 use super::dashboard_owners::DashboardWorkers;
 use super::definitions::NodeDefinitions;
+use super::disk_probe::DiskProbe;
 use super::erasure::{self, ErasureParts, NodeErasure};
 use super::external::AdapterDeps;
 use super::http::{self, HttpParts};
@@ -57,7 +61,9 @@ use super::service_admission::ServiceAdmission;
 use super::source_probes::SourceProbes;
 use super::store_admission::StoreAdmission;
 use super::tiers::Tiers;
-use super::{DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, sources, wiring};
+use super::{
+    DataDir, NodeError, NodeIdentity, RunningNode, backups, erasure_status, mysql, roll_call, sources, wiring,
+};
 
 /// A node whose tiers are open, and that neither accepts connections nor knows the masters yet.
 struct StartingNode {
@@ -76,6 +82,8 @@ struct StartingNode {
     sources: ClusterSources,
     captures: Option<Captures>,
     source_probes: Option<Arc<SourceProbes>>,
+    disk: Arc<DiskProbe>,
+    cut_off: Arc<CutOff>,
     tiers: Tiers,
     /// If cold is a service.
     cold_copies: Option<ColdCopies>,
@@ -216,6 +224,8 @@ impl StartingNode {
         let node = Self {
             source_probes: captures.clone().map(|captures| SourceProbes::new(captures, router.clone())),
             service_admission: ServiceAdmission::new(tiers.services(), &identity.roles, router.clone()),
+            disk: Arc::default(),
+            cut_off: Arc::default(),
             config,
             catalog,
             identity,
@@ -290,6 +300,7 @@ impl StartingNode {
             handlers.insert(service::ARCHIVE, state_service::archive_handler(roles.states.clone()));
             handlers.insert(service::OWNER_MOMENT, state_service::moment_handler(roles.states.clone()));
             handlers.extend(commit_reads_service::handlers(&roles.states));
+            handlers.extend(last_rows_service::handlers(&roles.states));
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::CHANGED_KEYS, state_service::changed_keys_handler(roles.states.clone()));
             handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
@@ -334,6 +345,8 @@ impl StartingNode {
             differences,
             alerts: queries.as_ref().map(|role| role.alerts.clone()),
             source_probes: self.source_probes.clone(),
+            disk: self.disk.clone(),
+            availability: AvailabilityLog::open(data.path(), metrics.clone(), clock.clone()),
             clock: clock.clone(),
             metrics: metrics.clone(),
         }));
@@ -409,6 +422,7 @@ impl StartingNode {
             actix_web::rt::spawn(self.service_admission.clone().run(self.admission.may_serve(), me, masters)),
             actix_web::rt::spawn(self.admission.clone().ask(member.clone(), self.data.clone())),
             actix_web::rt::spawn(observer.clone().sample()),
+            actix_web::rt::spawn(observer.availability().keep_saving()),
             actix_web::rt::spawn(credentials.clone().follow_published_keys()),
             actix_web::rt::spawn(router.peers.clone().follow_directories(directories.clone())),
             actix_web::rt::spawn(tiers.clone().watch()),
@@ -416,9 +430,21 @@ impl StartingNode {
             actix_web::rt::spawn(report_tiers(tiers.clone(), member.clone())),
             actix_web::rt::spawn(roles.kv_routes.clone().clear_after_bypass()),
             actix_web::rt::spawn(remember_cluster(directories.clone(), self.masters.clone(), self.data.clone())),
+            actix_web::rt::spawn(self.disk.clone().run(self.data.path().to_owned(), directories.clone())),
+            actix_web::rt::spawn(self.cut_off.clone().run(member.clone(), tiers.clone(), clock.clone())),
+            actix_web::rt::spawn(roll_call::answer(tiers.clone(), router.clone())),
         ];
         tasks.extend(self.cold_copies.clone().map(|copies| actix_web::rt::spawn(copies.keep_current())));
         tasks.extend(self.source_probes.clone().map(|probes| actix_web::rt::spawn(probes.run())));
+        if self.identity.has(Role::Slave) {
+            let parts = StandbyRowsParts {
+                catalog: definitions.present.clone(),
+                directories: directories.clone(),
+                partitions: self.config.cluster.partitions,
+                memory_bytes: self.config.slave.standby_memory.bytes() / 4,
+            };
+            tasks.push(actix_web::rt::spawn(roles.states.standby.clone().follow(parts, router.clone())));
+        }
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());
             tasks.push(actix_web::rt::spawn(keep_in_group(master.handle(), member.clone(), rejoin)));
@@ -471,9 +497,9 @@ impl StartingNode {
             Box::pin(async move { cluster.view().await }) as futures::future::BoxFuture<'static, _>
         });
         let hub = Hub::new(view.clone(), readiness.clone(), config.http.event_streams);
-        let judged = member.clone();
+        let (judged, cut_off) = (member.clone(), self.cut_off.clone());
         let admin = AdminState {
-            trouble: Arc::new(move || judged.trouble()),
+            trouble: Arc::new(move || judged.trouble().or_else(|| cut_off.trouble())),
             readiness: readiness.clone(),
             metrics: metrics.clone(),
             view,

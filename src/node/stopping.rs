@@ -52,6 +52,7 @@ impl RunningNode {
             warn!(%error, "the HTTP server ended with an error");
         }
         self.tasks.iter().for_each(JoinHandle::abort);
+        let _ = tokio::time::timeout(timeout, self.observer.availability().save()).await;
         if let Some(queries) = &self.queries
             && tokio::time::timeout(timeout, queries.flush()).await.is_err()
         {

@@ -18,21 +18,21 @@ use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, Peer, StreamRead
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::TierError;
-use holdfast_tiers::mq::s3::{LogBucket, LogOptions, S3Mq};
+use holdfast_tiers::mq::s3::{LogBucket, LogOptions, S3Mq, SLOW_REQUEST};
 use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::bucket_probe::{BucketAccess, BucketProbe};
 use super::embedded_tiers::EmbeddedTiers;
-use super::external::AdapterDeps;
+use super::external::{AdapterDeps, External};
 use super::task_reports::TaskCondition;
 
 const FOLDER: &str = "store";
-/// A node whose bucket takes longer than this should not be the store.
-const BUCKET_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// For the batches that a store has taken before it is handed over.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 /// Callers learn of a new store before it is open, and wait so long for it.
 const OPENING_WAIT: Duration = Duration::from_secs(1);
@@ -41,6 +41,8 @@ const TRIMS: u32 = 64;
 
 pub struct StoreTask {
     log: LogBucket,
+    /// The log's.
+    bucket: Arc<External>,
     /// The tiers that are not embedded.
     others: LocalTiers,
     loaded: Loaded,
@@ -50,7 +52,7 @@ pub struct StoreTask {
     open: watch::Sender<Option<Arc<OpenStore>>>,
     /// Why the last run under this assignment has ended.
     failure: Mutex<Option<TierError>>,
-    probe_failure: Mutex<Option<TierError>>,
+    probe: BucketProbe,
     /// It encodes and copies every batch.
     thread: Arbiter,
 }
@@ -66,9 +68,17 @@ fn unavailable(reason: impl ToString) -> TierError {
 }
 
 impl StoreTask {
-    pub fn start(log: LogBucket, others: LocalTiers, data: &Path, deps: &AdapterDeps<'_>) -> Arc<Self> {
+    pub fn start(
+        log: LogBucket,
+        bucket: Arc<External>,
+        others: LocalTiers,
+        data: &Path,
+        deps: &AdapterDeps<'_>,
+    ) -> Arc<Self> {
         let task = Arc::new(Self {
+            probe: BucketProbe::new(log.clone(), others.mq.clone(), deps.clock.clone()),
             log,
+            bucket,
             others,
             loaded: Loaded { config: deps.config.clone(), catalog: deps.catalog.clone(), folder: deps.secrets.into() },
             clock: deps.clock.clone(),
@@ -76,12 +86,12 @@ impl StoreTask {
             assigned: watch::Sender::default(),
             open: watch::Sender::default(),
             failure: Mutex::default(),
-            probe_failure: Mutex::default(),
             thread: Arbiter::new(),
         });
         let running = task.clone();
-        task.thread
-            .spawn_fn(move || drop(actix_rt::spawn(async move { futures::join!(running.follow(), running.probe()) })));
+        let run =
+            async move { futures::join!(running.follow(), running.probe.run(|| running.open.borrow().is_some())) };
+        task.thread.spawn_fn(move || drop(actix_rt::spawn(run)));
         task
     }
 
@@ -89,8 +99,15 @@ impl StoreTask {
         self.assigned.send_replace(Some(epoch));
     }
 
-    /// There is nothing to hand over: the bucket has all that was acknowledged.
-    pub fn release(&self, epoch: Epoch) {
+    /// The bucket has all that was acknowledged. `is_planned`: first it answers the batches that it has taken, so that their senders
+    /// know what the next store must get.
+    pub async fn release(self: Arc<Self>, epoch: Epoch, is_planned: bool) {
+        let open = self.open.borrow().clone().filter(|_| is_planned && *self.assigned.borrow() == Some(epoch));
+        if let Some(open) = open
+            && timeout(DRAIN_TIMEOUT, open.server.stop_publications()).await.is_err()
+        {
+            warn!(epoch, "the store is handed over before the bucket has answered; some requests may fail");
+        }
         self.assigned.send_if_modified(|now| now.take_if(|now| *now == epoch).is_some());
     }
 
@@ -122,27 +139,23 @@ impl StoreTask {
         }
     }
 
-    /// Tells the masters whether this node can be the store (design I16).
-    pub fn report(&self) -> TierReport {
-        let trouble = self.trouble().or_else(|| lock(&self.probe_failure).clone()).map(|error| error.to_string());
-        TierReport::further(Tier::Cold, LOG_BUCKET, trouble)
+    /// Tells the masters whether this node can be the store (design I16). `None`: that is not known.
+    pub fn report(&self) -> Option<TierReport> {
+        let is_slow = self.open.borrow().as_ref().is_some_and(|open| open.mq.is_slow());
+        let trouble = match (self.trouble(), self.probe.access()) {
+            (Some(error), _) => Some(error.to_string()),
+            _ if is_slow => Some(format!("the bucket takes more than {} s", SLOW_REQUEST.as_secs())),
+            (_, BucketAccess::Fails(reason)) => Some(reason),
+            (_, BucketAccess::Works) => None,
+            (_, BucketAccess::Unknown) => return None,
+        };
+        Some(TierReport::further(Tier::Cold, LOG_BUCKET, trouble))
     }
 
     fn trouble(&self) -> Option<TierError> {
         match &*self.open.borrow() {
             Some(open) => open.mq.check().err().or_else(|| open.embedded.disk_failure()),
             None => lock(&self.failure).clone(),
-        }
-    }
-
-    async fn probe(&self) {
-        loop {
-            // An open store makes requests all the time.
-            let probed =
-                if self.open.borrow().is_some() { Ok(Ok(())) } else { timeout(BUCKET_TIMEOUT, self.log.probe()).await };
-            *lock(&self.probe_failure) =
-                probed.unwrap_or_else(|_| Err(unavailable("the bucket does not answer"))).err();
-            sleep(PROBE_PAUSE).await;
         }
     }
 
@@ -175,12 +188,15 @@ impl StoreTask {
         let Loaded { config, catalog, folder: secrets } = &self.loaded;
         let options = LogOptions {
             interval: config.tiers.mq.write_interval.duration(),
-            timeout: BUCKET_TIMEOUT,
+            timeout: config.tiers.cold.s3.deadline.duration(),
             trim_interval: (config.gate.mq_keep.duration() / TRIMS).max(RETRY),
             memory_bytes: config.tiers.remote.publish_memory.bytes(),
         };
         // First, so that a node with a failed disk writes no fences.
         std::fs::create_dir_all(folder).map_err(|error| unavailable(format!("{}: {error}", folder.display())))?;
+        if self.bucket.is_lost() {
+            self.bucket.check().await.map_err(unavailable)?;
+        }
         let mut tiers = self.others.clone();
         let embedded =
             EmbeddedTiers::open(folder, &AdapterDeps { config, catalog, secrets, clock: &self.clock }, &mut tiers)?;
@@ -190,7 +206,26 @@ impl StoreTask {
         self.open.send_replace(Some(Arc::new(OpenStore { mq: mq.clone(), embedded, server })));
         *lock(&self.failure) = None;
         info!(epoch, "this node is the store");
-        Err(mq.run().await)
+        tokio::select! {
+            error = mq.run() => Err(error),
+            error = self.check_after_outages(&mq) => Err(error),
+        }
+    }
+
+    /// Another product may answer after an outage. Ends if that is unfit for the log.
+    async fn check_after_outages(&self, mq: &S3Mq) -> TierError {
+        let mut is_due = false;
+        loop {
+            sleep(RETRY).await;
+            if mq.check().is_err() {
+                is_due = true;
+            } else if is_due {
+                match self.bucket.check().await {
+                    Err(error) if !error.is_retryable() => return unavailable(error),
+                    checked => is_due = checked.is_err(),
+                }
+            }
+        }
     }
 
     async fn close(&self) {
@@ -206,13 +241,18 @@ impl StoreTask {
         }
     }
 
+    async fn opened_server(&self) -> Option<Arc<TierServer>> {
+        let mut open = self.open.subscribe();
+        Some(timeout(OPENING_WAIT, open.wait_for(Option::is_some)).await.ok()?.ok()?.as_ref()?.server.clone())
+    }
+
     /// Ends with the store: a call must not keep a closed one alive.
     async fn with_server<F: Future>(&self, call: impl FnOnce(Arc<TierServer>) -> F) -> Option<F::Output> {
-        let mut open = self.open.subscribe();
-        let server = timeout(OPENING_WAIT, open.wait_for(Option::is_some)).await.ok()?.ok()?.as_ref()?.server.clone();
+        let (server, mut open) = (self.opened_server().await?, self.open.subscribe());
+        let is_gone = |open: &Option<Arc<OpenStore>>| open.as_ref().is_none_or(|it| !Arc::ptr_eq(&it.server, &server));
         tokio::select! {
-            result = call(server) => Some(result),
-            _ = open.changed() => None,
+            result = call(server.clone()) => Some(result),
+            _ = open.wait_for(is_gone) => None,
         }
     }
 }
@@ -240,7 +280,12 @@ impl Handler for StoreTask {
         reader: StreamReader,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.with_server(|server| async move { server.stream(peer, service, writer, reader).await }).await;
+            let is_assigned = self.assigned.borrow().is_some();
+            match if is_assigned { self.opened_server().await } else { None } {
+                Some(server) => server.stream(peer, service, writer, reader).await,
+                // A clean end tells the sender that nothing was taken.
+                None => drop(writer.finish()),
+            }
         })
     }
 }

@@ -76,9 +76,11 @@ impl Tiers {
         let stamps = ServiceStamps::new(&services);
         stamps.read_at_start().await;
         let mut local = elsewhere(&services, remote, &deps);
-        let (embedded, store) = match &services.log {
+        let (embedded, store) = match services.log.clone().zip(services.all.iter().find(|it| it.tier == Tier::Mq)) {
             _ if !roles.contains(&Role::Store) => Default::default(),
-            Some(log) => (EmbeddedTiers::default(), Some(StoreTask::start(log.clone(), local.clone(), folder, &deps))),
+            Some((log, bucket)) => {
+                (EmbeddedTiers::default(), Some(StoreTask::start(log, bucket.clone(), local.clone(), folder, &deps)))
+            }
             None => (EmbeddedTiers::open(folder, &deps, &mut local)?, None),
         };
         let guards = TierGuards::new(deps.config, deps.clock);
@@ -145,7 +147,12 @@ impl Tiers {
             let report = self.services.report(report.tier).unwrap_or(report);
             TierReport { trouble: self.guards.trouble(report.tier).or(report.trouble), ..report }
         };
-        let further = self.services.documents_report().into_iter().chain(self.store.iter().map(|store| store.report()));
+        let further = self
+            .services
+            .documents_report()
+            .into_iter()
+            .chain(self.store.iter().filter_map(|store| store.report()))
+            .chain(self.services.expiry_report());
         let further = further.chain(self.leaders.as_ref().and_then(|leaders| leaders.report()));
         self.embedded().reports().into_iter().map(service).chain(further).collect()
     }
@@ -218,7 +225,7 @@ fn elsewhere(services: &Externals, store: &Arc<RemoteStore>, deps: &AdapterDeps<
     LocalTiers {
         mq: match (mq, log) {
             (Some(kafka), _) => kafka,
-            (None, Some(_)) => Arc::new(RemoteMq::start(store).confirming(deps.clock.clone())),
+            (None, Some(_)) => Arc::new(RemoteMq::of_moving_store(store, deps.clock.clone())),
             (None, None) => Arc::new(RemoteMq::start(store)),
         },
         kv: kv.unwrap_or_else(|| Arc::new(RemoteKv::new(store))),

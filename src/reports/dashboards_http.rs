@@ -2,6 +2,7 @@
 //!
 //! Invariant: a tile's file has all its groups or rows, or is refused.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
@@ -22,11 +23,13 @@ use crate::csv::CsvTable;
 use crate::dashboard_service::{DashboardListener, entry};
 use crate::definition::MOST_TILES;
 use crate::document::{DashboardDocument, DashboardList, TileContent, TileDocument, TileProblem};
-use crate::owners_http::{self, DashboardAddress, DashboardOwner, DashboardOwners, ForwardedDashboard, OwnersAnswer};
+use crate::owners_http::{
+    self, DashboardAddress, DashboardOwner, DashboardOwners, ForwardedDashboard, LiveDashboard, OwnersAnswer,
+};
 use crate::request::RequestScope;
 use crate::run_service::ReportRun;
 use crate::tile::ScopedTile;
-use crate::{definitions_service, filter};
+use crate::{availability_service, definitions_service, filter};
 
 const OWN: [&str; 6] = ["grain", "currency", "tile", "order", "offset", "progressive"];
 
@@ -114,16 +117,16 @@ pub async fn dashboard(
         return match asking_http::wants_csv(&request).filter(|_| parameters.get("tile").is_some()) {
             _ if is_progressive => Err(bad_parameter("`progressive` needs Accept: text/event-stream")),
             Some(texts) => asked.csv(&request, texts).await,
-            None => respond(&request, asked.live(None).await?.json),
+            None => respond(&request, asked.answer(None, true).await?.json),
         };
     }
-    let again = asked.clone();
-    let compute = move || again.clone().live(None);
+    let (again, is_first) = (asked.clone(), Cell::new(!is_progressive));
+    let compute = move || again.clone().answer(None, is_first.take());
     if !is_progressive {
         return stream_http::stream(&request, compute).await;
     }
     let (previews, receiver) = mpsc::channel(1 + MOST_TILES);
-    stream_http::stream_with_previews(&request, compute, asked.live(Some(previews)), receiver).await
+    stream_http::stream_with_previews(&request, compute, asked.answer(Some(previews), true), receiver).await
 }
 
 /// For another node. `None`: that one is to compute it, and so to say what is wrong.
@@ -135,9 +138,18 @@ pub async fn answer_forwarded(service: Arc<QueryService>, forwarded: ForwardedDa
         if document.tiles.iter().filter_map(TileDocument::problem).any(is_limit) {
             return Ok(None);
         }
-        asking_http::live(document, 0, run, &scope.period).await.map(OwnersAnswer::of)
+        live(document, run, scope).await.map(OwnersAnswer::of)
     });
     in_turns(asked.address.token.tenant, answer).await.ok()?
+}
+
+async fn live(
+    document: DashboardDocument,
+    run: &ReportRun<'_>,
+    scope: &RequestScope,
+) -> Result<LiveDashboard, Problem> {
+    let is_whole = document.tiles.iter().all(TileDocument::is_whole);
+    Ok(LiveDashboard { answer: asking_http::live(document, 0, run, &scope.period).await?, is_whole })
 }
 
 #[derive(Clone)]
@@ -201,7 +213,16 @@ impl AskedDashboard {
         finish(document, &run, &scope).await
     }
 
-    async fn live(self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveAnswer, Problem> {
+    /// `is_awaited`: somebody has nothing on the screen meanwhile.
+    async fn answer(self, previews: Option<mpsc::Sender<Preview>>, is_awaited: bool) -> Result<LiveAnswer, Problem> {
+        let dashboard = Box::pin(self.by_owner_or_here(previews));
+        match is_awaited {
+            true => availability_service::counted(self.service.metrics(), dashboard).await,
+            false => Ok(dashboard.await?.answer),
+        }
+    }
+
+    async fn by_owner_or_here(&self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveDashboard, Problem> {
         let Some(owner) = self.owner() else { return self.here(previews).await };
         // Only this node gives previews, so a page waits less for the owner.
         let settings = self.service.settings();
@@ -218,12 +239,9 @@ impl AskedDashboard {
         if let [key] = only.keys() { owners.of(key) } else { None }
     }
 
-    async fn here(&self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveAnswer, Problem> {
+    async fn here(&self, previews: Option<mpsc::Sender<Preview>>) -> Result<LiveDashboard, Problem> {
         // Its tiles' limits keep it small.
-        self.computed(previews, None, async |document, run, scope| {
-            asking_http::live(document, 0, run, &scope.period).await
-        })
-        .await
+        self.computed(previews, None, async |document, run, scope| live(document, run, scope).await).await
     }
 
     async fn csv(self, request: &HttpRequest, texts: CsvTexts) -> Result<HttpResponse, Problem> {

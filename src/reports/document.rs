@@ -8,7 +8,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::period::{AFTER, BEFORE, Period};
-use crate::tile_quality::TileQuality;
+use crate::tile_quality::{DoubtKind, TileQuality};
 pub use holdfast_query::measures::document::MeasureDocument;
 use holdfast_query::text;
 
@@ -418,6 +418,11 @@ impl MeasureAnswer {
 }
 
 impl TileDocument {
+    /// Other doubts are about the rows, and not about what has answered.
+    pub fn is_whole(&self) -> bool {
+        self.problem().is_none() && self.quality.doubts.iter().all(|doubt| doubt.kind != DoubtKind::Unavailable)
+    }
+
     /// Of its groups or rows, which a file has all of.
     pub fn listed_cells(&self) -> usize {
         match &self.content {

@@ -42,8 +42,15 @@ pub struct ForwardedDashboard {
     modes: Modes,
 }
 
+pub struct LiveDashboard {
+    pub answer: LiveAnswer,
+    /// No tile has failed, or lacks a part that is unavailable.
+    pub is_whole: bool,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OwnersAnswer {
+    is_whole: bool,
     json: String,
     digest: u64,
     reads: SentReads,
@@ -84,9 +91,9 @@ impl ForwardedDashboard {
 }
 
 impl OwnersAnswer {
-    pub fn of(answer: LiveAnswer) -> Option<Self> {
-        let LiveAnswer { json, digest, reads, valid_until_ms } = answer;
-        Some(Self { json: String::from_utf8(json).ok()?, digest, reads: reads.into(), valid_until_ms })
+    pub fn of(dashboard: LiveDashboard) -> Option<Self> {
+        let LiveDashboard { answer: LiveAnswer { json, digest, reads, valid_until_ms }, is_whole } = dashboard;
+        Some(Self { is_whole, json: String::from_utf8(json).ok()?, digest, reads: reads.into(), valid_until_ms })
     }
 }
 
@@ -96,16 +103,18 @@ pub async fn answer<E>(
     address: &DashboardAddress,
     service: &QueryService,
     patience: Duration,
-    here: impl Future<Output = Result<LiveAnswer, E>>,
-) -> Result<LiveAnswer, E> {
+    here: impl Future<Output = Result<LiveDashboard, E>>,
+) -> Result<LiveDashboard, E> {
     let mut of_owner = std::pin::pin!(async {
         // A client that is at its limit here is refused here.
         let _permit = service.pools.slots.acquire(address.client, service.now_ms()).ok()?;
         let plans = service.plans();
         let answer =
             owner.ask(ForwardedDashboard::of(address, definitions_service::digest(&plans), service.modes())).await?;
-        let OwnersAnswer { json, digest, reads, valid_until_ms } = answer;
-        Some(LiveAnswer { json: json.into_bytes(), digest, reads: reads.resolved(plans.catalog())?, valid_until_ms })
+        let OwnersAnswer { is_whole, json, digest, reads, valid_until_ms } = answer;
+        let answer =
+            LiveAnswer { json: json.into_bytes(), digest, reads: reads.resolved(plans.catalog())?, valid_until_ms };
+        Some(LiveDashboard { answer, is_whole })
     });
     match tokio::time::timeout(patience, &mut of_owner).await {
         Ok(Some(answer)) => Ok(answer),

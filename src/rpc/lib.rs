@@ -18,6 +18,8 @@ pub mod counted_service;
 pub mod counted_table;
 pub mod direct_append;
 pub mod direct_append_service;
+mod last_rows;
+pub mod last_rows_service;
 pub mod message;
 pub mod push_service;
 pub mod source_table;

@@ -26,6 +26,7 @@ use holdfast_tiers::{OwnerReads, STATE, SinkQuery, SinkRead, TierError, TierFutu
 use tokio::sync::Semaphore;
 
 use super::commit_reads_service::OwnersAtCommit;
+use super::last_rows_service::{self, StandbyRows};
 use super::message::{ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadMoment, ReadReceipts, ReadState};
 use super::push_service::LocalPartition;
 
@@ -115,6 +116,7 @@ pub struct LocalStates {
     receipts: LocalPartition<ReadReceipts>,
     changed_keys: LocalPartition<ReadChangedKeys>,
     slots: Arc<Semaphore>,
+    pub standby: Arc<StandbyRows>,
 }
 
 impl LocalStates {
@@ -135,6 +137,7 @@ impl LocalStates {
             moments,
             receipts,
             changed_keys,
+            standby: Arc::default(),
             slots: Arc::new(Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS))),
         }
     }
@@ -154,7 +157,7 @@ impl LocalStates {
     }
 
     /// Needs no slot: the owner limits its size.
-    async fn moment(&self, read: ReadMoment) -> Result<OwnerMoment, TierError> {
+    pub(crate) async fn moment(&self, read: ReadMoment) -> Result<OwnerMoment, TierError> {
         let owner = (self.moments)(read.partition);
         let owner = owner.ok_or_else(|| unavailable("the partition's owner is being started"))?;
         owner.send(read).await.map_err(unavailable)?
@@ -254,6 +257,10 @@ impl OwnerReads for ClusterStates {
             reply.map_err(unavailable)?
         }
         .boxed()
+    }
+
+    fn last_archive(&self, partition: PartitionId, table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
+        last_rows_service::read(self, partition, table).boxed()
     }
 }
 

@@ -149,3 +149,10 @@ fn parent(path: &Path) -> &Path {
 fn at(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot sync {}: {error}", path.display()))
 }
+
+/// What this process could still write to the file system of a folder. `None`: that is not known.
+pub fn free_bytes(folder: &Path) -> Option<u64> {
+    // Some network file systems say zero for every number.
+    let found = rustix::fs::statvfs(folder).ok().filter(|found| found.f_blocks > 0)?;
+    Some(found.f_bavail.saturating_mul(found.f_frsize))
+}

@@ -41,6 +41,11 @@ pub struct TierLabel {
     pub tier: &'static str,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct OutcomeLabel {
+    pub outcome: &'static str,
+}
+
 type SecondsFamily<L> = Family<L, Histogram, fn() -> Histogram>;
 
 /// Cheap to clone; all clones share the same counters.
@@ -73,6 +78,9 @@ pub struct Metrics {
     pub status_level: Gauge,
     pub has_active_master: Gauge,
     pub answers_age_seconds: Gauge<f64, AtomicU64>,
+    pub dashboards: Family<OutcomeLabel, Counter>,
+    pub availability_ratio: Gauge<f64, AtomicU64>,
+    pub error_budget_used_ratio: Gauge<f64, AtomicU64>,
     pub rows_without_owner: Family<SourceTableLabel, Gauge<u64, AtomicU64>>,
     pub source_retained_log_bytes: Family<SourceLabel, Gauge<u64, AtomicU64>>,
     pub source_lag_seconds: Family<SourceLabel, Gauge<f64, AtomicU64>>,
@@ -139,6 +147,12 @@ fn registry_of(m: &Metrics) -> Registry {
     registry.register("has_active_master", help, m.has_active_master.clone());
     let help = "Age of the oldest partition's answers; infinite if it is not known";
     registry.register("answers_age_seconds", help, m.answers_age_seconds.clone());
+    let help = "Dashboards that this node was asked for: good (whole within 2 s), late or failed";
+    registry.register("dashboards", help, m.dashboards.clone());
+    let help = "The share of good dashboards in the last 30 days, of all nodes";
+    registry.register("availability_ratio", help, m.availability_ratio.clone());
+    let help = "Late and failed dashboards in the last 30 days, as a share of what 99.99 % allows";
+    registry.register("error_budget_used_ratio", help, m.error_budget_used_ratio.clone());
     let help = "How far the reading of a source's log is behind; infinite if it is not known";
     registry.register("source_lag_seconds", help, m.source_lag_seconds.clone());
     let help = "Rows of a source that is captured here that their table leaves out, since they inherit no owner or key";
@@ -180,6 +194,9 @@ impl Default for Metrics {
             status_level: Gauge::default(),
             has_active_master: Gauge::default(),
             answers_age_seconds: Gauge::default(),
+            dashboards: Family::default(),
+            availability_ratio: Gauge::default(),
+            error_budget_used_ratio: Gauge::default(),
             rows_without_owner: Family::default(),
             source_lag_seconds: Family::default(),
             source_retained_log_bytes: Family::default(),
@@ -190,6 +207,11 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    /// `outcome`: a field of `DashboardCounts`.
+    pub fn dashboards_with(&self, outcome: &'static str) -> Counter {
+        self.dashboards.get_or_create(&OutcomeLabel { outcome }).clone()
+    }
+
     /// All queries answered so far.
     pub fn queries(&self) -> u64 {
         // The library exposes a histogram's count only in its text.

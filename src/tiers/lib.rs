@@ -159,6 +159,11 @@ pub trait OwnerReads: Send + Sync {
     fn archive(&self, _: PartitionId, _table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
         Box::pin(std::future::ready(Err(no_owner())))
     }
+
+    /// After `archive` has failed: what an owner has last said, or what the next one soon says. The record tells its age.
+    fn last_archive(&self, _: PartitionId, _table: Arc<str>) -> TierFuture<'_, ArchivedRows> {
+        Box::pin(std::future::ready(Err(no_owner())))
+    }
 }
 
 /// No partition has an owner.

@@ -147,6 +147,7 @@ impl Setup {
     pub fn start_at(&mut self, url: String) -> CaptureHandle {
         self.epoch += 1;
         let capture = capture_service::start(CaptureParts {
+            cluster: Arc::default(),
             source: SourceSettings { url, ..self.source.clone() },
             password: None,
             tables: captured_tables(&self.source, &self.catalog).expect("its tables are known"),

@@ -311,6 +311,7 @@ fn a_bucket_keeps_backups_and_new_masters_take_a_bucket_over_only_when_they_are_
     send(&running.client, 0..60);
     define_and_delete(&sandbox);
     succeeds(&sandbox, "backup s3://holdfast/safe --config holdfast.toml");
+    fails(&sandbox, "restore --from-cold --config holdfast.toml", "a running cluster uses s3://holdfast/first");
     assert!(running.terminate(PATIENCE).success());
     fs::remove_dir_all(sandbox.path("data")).expect("it is ours");
 
@@ -487,4 +488,31 @@ fn neither_another_cluster_nor_an_empty_server_replaces_the_last_backup() {
     }
     assert_eq!(succeeds(&sandbox, "backup check safe").matches(": ok").count(), 3);
     assert!(succeeds(&sandbox, RESTORE).contains("--config"));
+}
+
+#[test]
+fn a_copy_needs_its_own_name_and_slot_and_has_none_of_the_backups_webhooks() {
+    let alert =
+        "[[alert]]\nname = 'sold'\nquery = 'select merchant_id from sales_day where orders < 0'\ninterval = '1h'\n";
+    let sandbox = Sandbox::new(&format!("{CONFIG}{alert}webhook = 'http://127.0.0.1:9/sellers'"));
+    let running = with_history(&sandbox, 2);
+    succeeds(&sandbox, "backup safe");
+    lose_data(&sandbox, running);
+    let restore = "restore safe --config holdfast.toml --copy --data data";
+    fails(&sandbox, restore, "[cluster] name: choose another");
+    let staging = CONFIG.replace("[cluster]", "[cluster]\nname = 'staging'");
+    let source =
+        "[[source]]\nname = 'db'\nkind = 'postgres'\nurl = 'postgres://a@127.0.0.1:9/b'\ntables = ['public.orders']";
+    sandbox.configure(&format!("{staging}{source}"));
+    fails(&sandbox, restore, "set slot = \"holdfast_staging_db\"");
+    sandbox.configure(&staging);
+    assert!(
+        succeeds(&sandbox, "restore safe --config holdfast.toml --data other").contains("will call their webhooks")
+    );
+    succeeds(&sandbox, restore);
+    let running = sandbox.start();
+    assert_eq!(steps(&running), [2; 4]);
+    let definitions = running.client.send(reqwest::Method::GET, "/api/v1/definitions", &[], "").body;
+    let definitions = format!("{definitions:?}");
+    assert!(definitions.contains("sold") && !definitions.contains("/sellers"), "{definitions}");
 }

@@ -54,3 +54,8 @@ fn i1_rows_goals_pages_and_files_agree_with_their_figures_also_under_a_collation
 fn a_merchants_dashboard_is_computed_by_its_owner_for_the_same_token_whichever_node_is_asked() {
     check_script("dashboards.owners", &[]);
 }
+
+#[test]
+fn on_three_nodes_no_dashboard_fails_in_a_restart_a_rotation_a_crash_or_an_outage_of_the_bucket() {
+    check_script("dashboards.availability", &[]);
+}

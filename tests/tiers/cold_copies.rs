@@ -309,3 +309,22 @@ fn i10_a_copy_does_not_hide_from_its_owner_that_the_bucket_has_lost_a_file() {
     wait(cluster.bucket.remove(&format!("archive/partition=0/{ROWS_FILE}"))).unwrap();
     assert_eq!(wait(cluster.first.cold.file(P0, ROWS_FILE.into())), Ok(None));
 }
+
+#[test]
+fn without_the_bucket_copies_give_results_and_rows_also_of_a_file_that_it_never_got() {
+    let catalog = gmv(&GMV);
+    let cluster = Cluster::new(&catalog, 1 << 20);
+    let [first, second] = [&cluster.first, &cluster.second].map(|node| node.cold.copies().unwrap());
+    let spooled = ROWS_FILE.replace("1-1", "1-2");
+    assert!(wait(second.file_or_copy(P0, spooled.as_str().into())).is_err(), "it is not taken for missing");
+    assert!(wait(first.put_file(P0, spooled.as_str().into(), ROWS.into())).is_err());
+    let before = cluster.bucket.reads.load(Ordering::Relaxed);
+    for copies in [first, second] {
+        let newer = Some(NewerBlocks { than: cluster.owner.version, places: Vec::new() });
+        let found = wait(copies.read(P0, ColdQuery { newer, ..query(&catalog, None, 0..=9) })).unwrap();
+        assert_eq!(shown(&found.rows), expected(&cluster.owner.truth));
+        assert_eq!(wait(copies.file_or_copy(P0, spooled.as_str().into())), Ok(Some(ROWS.into())));
+    }
+    assert_eq!(cluster.bucket.reads.load(Ordering::Relaxed), before);
+    assert_eq!(wait(cluster.first.cold.file(P0, spooled.into())), Ok(None));
+}

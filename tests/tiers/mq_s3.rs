@@ -10,7 +10,7 @@ use holdfast::model::batch::Batch;
 use holdfast::model::id::PartitionId;
 use holdfast::tiers::cold::file_store::{FileStore, ListedFile};
 use holdfast::tiers::mq::Mq;
-use holdfast::tiers::mq::s3::{LogBucket, LogOptions, S3Mq};
+use holdfast::tiers::mq::s3::{LogBucket, LogOptions, S3Mq, SLOW_REQUEST};
 use holdfast::tiers::{TierError, TierFuture};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -26,6 +26,8 @@ struct Objects {
     files: BTreeMap<String, Bytes>,
     is_away: bool,
     loses_next_reply: bool,
+    /// For each of the next writes: how long it takes.
+    delays: Vec<Duration>,
     reads: usize,
 }
 
@@ -72,7 +74,13 @@ impl FileStore for Bucket {
     }
 
     fn create<'a>(&'a self, path: &'a str, bytes: Bytes) -> TierFuture<'a, bool> {
-        self.request(|it| !it.files.contains_key(path) && it.files.insert(path.into(), bytes).is_none())
+        async move {
+            if let Some(delay) = self.with(|it| it.delays.pop()) {
+                tokio::time::sleep(delay).await;
+            }
+            self.request(|it| !it.files.contains_key(path) && it.files.insert(path.into(), bytes).is_none()).await
+        }
+        .boxed()
     }
 
     fn remove<'a>(&'a self, path: &'a str) -> TierFuture<'a, ()> {
@@ -191,4 +199,18 @@ fn i14_a_damaged_object_a_missing_one_and_an_emptied_bucket_are_errors() {
     assert_eq!(next.read(P0, 2), Ok(published(2..3)));
     bucket.with(|it| it.files.clear());
     assert!(bucket.store(3).err().unwrap().to_string().contains("restore --from-cold"));
+}
+
+#[test]
+fn a_write_that_hangs_is_made_again_and_a_slow_bucket_refuses_nobody() {
+    let bucket = Bucket::with_log();
+    let store = bucket.store(1).unwrap();
+    bucket.with(|it| it.delays = vec![PATIENCE * 2]);
+    store.publish(P0, 0..1);
+    bucket.with(|it| it.delays = vec![SLOW_REQUEST + Duration::from_millis(300); 3]);
+    store.publish(P0, 1..2);
+    assert!(store.mq.is_slow() && store.mq.check().is_ok());
+    bucket.with(|it| it.delays.clear());
+    eventually("it is quick again", PATIENCE, || wait(store.mq.confirm()).is_ok() && !store.mq.is_slow());
+    assert_eq!(bucket.store(2).unwrap().read(P0, 0), Ok(published(0..2)));
 }

@@ -13,12 +13,14 @@ use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::units::Millis;
 use holdfast::net::link::{CallRefusalKind, NetError, StreamReader, StreamWriter};
 use holdfast::net::service::STORE;
+use holdfast::runtime::clock::Clock;
 use holdfast::tiers::kv::memory::MemoryKv;
 use holdfast::tiers::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 use holdfast::tiers::mq::Mq;
 use holdfast::tiers::mq::memory::MemoryMq;
 use holdfast::tiers::remote::client::RemoteStore;
 use holdfast::tiers::remote::kv::RemoteKv;
+use holdfast::tiers::remote::mq::RemoteMq;
 use holdfast::tiers::remote::reply;
 use holdfast::tiers::remote::request::{TierCall, TierRequest};
 use holdfast::tiers::remote::server::server_service::LocalTiers;
@@ -27,7 +29,7 @@ use holdfast::tiers::remote::stream_items::{self, Opening, PublicationItem, Publ
 use holdfast::tiers::{Sink, SinkWrite, TierError, TierFuture};
 use tokio::sync::Semaphore;
 
-use crate::remote_nodes::{RemoteStoreNodes, config, in_memory};
+use crate::remote_nodes::{RemoteStoreNodes, config, in_memory, runtime};
 use crate::sink::{block, key, query, record};
 use crate::{P0, P1, PARTITIONS, batch, chunk, tip, wait};
 
@@ -404,4 +406,31 @@ fn batches_of_an_older_session_are_refused_after_a_newer_one_has_begun() {
     assert_eq!(publish(&mut old, 2), None);
     assert_eq!(publish(&mut open(2), 1), None, "a session is begun once");
     assert_eq!(publish(&mut new, 2), Some(2));
+}
+
+#[test]
+fn a_store_that_is_handed_over_fails_no_publication_and_each_is_done_once_in_order() {
+    let tiers = in_memory(PARTITIONS);
+    let stores = [(); 4].map(|()| RemoteStoreNodes::of(tiers.clone()));
+    let current = Arc::new(Mutex::new(stores[0].link.clone()));
+    let (link, config) = (current.clone(), config());
+    let link_to = Arc::new(move || Some(link.lock().unwrap().clone()));
+    let _within = runtime().enter();
+    let mq = RemoteMq::of_moving_store(&RemoteStore::new(link_to, config.tiers.remote, config.net.body), Clock::System);
+    let mut published = Vec::new();
+    let mut publish = |count| (0..count).for_each(|_| published.push(mq.publish(P0, batch(published.len() as u64, 9))));
+    for (former, next) in stores.iter().zip(&stores[1..]) {
+        let before = wait(tiers.mq.read(P0, u64::MAX, 0)).unwrap().end;
+        publish(300);
+        wait(tiers.mq.wait_for_offset(P0, before)).unwrap();
+        wait(former.counted.server.stop_publications());
+        let streams = former.counted.streams.load(Ordering::Relaxed);
+        publish(10);
+        eventually("it is asked again", || former.counted.streams.load(Ordering::Relaxed) > streams);
+        *current.lock().unwrap() = next.link.clone();
+    }
+    let offsets: Vec<_> = published.into_iter().map(|it| wait(it).unwrap()).collect();
+    assert_eq!(offsets, Vec::from_iter(0..930));
+    let stored = wait(tiers.mq.read(P0, 0, usize::MAX)).unwrap().batches;
+    assert_eq!(stored, Vec::from_iter((0..930).map(|offset| (offset, batch(offset, 9)))));
 }

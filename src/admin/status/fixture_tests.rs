@@ -49,6 +49,7 @@ fn node(name: &str, role: Role, now_ms: i64) -> NodeStatus {
     let number: u32 = name.bytes().map(u32::from).sum();
     let busy = matches!(role, Role::Slave | Role::Gate);
     let report = NodeReport {
+        dashboards: Default::default(),
         undelivered: None,
         rows_without_owner: Default::default(),
         reaches: Default::default(),

@@ -13,6 +13,8 @@ pub fn set(metrics: &Metrics, view: &ClusterView) {
     metrics.has_active_master.set(i64::from(view.active_master.is_some()));
     metrics.incidents_open.set(view.incidents.iter().filter(|incident| incident.closed.is_none()).count() as i64);
     metrics.answers_age_seconds.set(seconds(view.answers.age_ms(view)));
+    metrics.availability_ratio.set(view.availability.ratio.unwrap_or(1.0));
+    metrics.error_budget_used_ratio.set(view.availability.budget_used);
     // Cleared first: a source that was removed must not be exported.
     metrics.source_lag_seconds.clear();
     for task in view.tasks.iter().filter(|task| task.kind == TaskKind::Capture) {

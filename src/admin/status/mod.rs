@@ -10,6 +10,7 @@
 //! Invariant: the page, the command line and the API show the same document, a `ClusterView`.
 
 #[doc(hidden)]
+pub mod availability;
 pub mod fixture_tests;
 mod gauges_http;
 mod health;

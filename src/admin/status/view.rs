@@ -13,6 +13,7 @@ use holdfast_model::task::Role;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::availability::AvailabilityView;
 use super::redundancy::RedundancyView;
 use super::user_view::{AnswersView, IntakeView};
 
@@ -53,6 +54,9 @@ pub struct ClusterView {
     /// May any one machine be lost?
     #[serde(default)]
     pub redundancy: RedundancyView,
+    /// Have sellers got their dashboards?
+    #[serde(default)]
+    pub availability: AvailabilityView,
     /// Current problems: the worst cause first, each followed by its effects. Empty in a healthy cluster.
     #[serde(default)]
     pub complaints: Vec<Complaint>,

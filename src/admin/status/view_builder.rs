@@ -13,6 +13,7 @@ use holdfast_model::report::{EMBEDDED, Endpoint, NodeReport, TaskReport, TaskSta
 use holdfast_model::task::{self, Assignment, NodeName, Role, Task};
 use holdfast_net::control::{ClusterState, MasterStatus, NodeStatus, Sample};
 
+use super::availability::AvailabilityView;
 use super::health::{self, Findings, SETTLING_MS};
 use super::redundancy::RedundancyView;
 use super::upgrade::UpgradeState;
@@ -80,6 +81,7 @@ impl ClusterView {
             answers: AnswersView::default(),
             intake: IntakeView::default(),
             redundancy: RedundancyView::default(),
+            availability: AvailabilityView::of(state),
             complaints: Vec::new(),
             notes: Vec::new(),
             nodes: nodes(state, &current, &about),

@@ -94,7 +94,7 @@ pub struct PartitionDifference {
 
 fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
     let name = &table.present_name;
-    WorkError::Failed(format!(
+    WorkError::DiskFailed(format!(
         "the rows of '{name}' cannot be compared in a temporary file of the data folder: {error}"
     ))
 }

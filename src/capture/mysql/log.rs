@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 
@@ -27,6 +26,7 @@ use crate::cascade::parent_deletes::{ParentDeletes, cascade_links};
 use crate::checkpoint::LogCheckpoint;
 use crate::checkpoint::resume::Resume;
 use crate::interface::{CutChanges, FollowedTable, LogEndMark, LoggedTables, Published, SourceLog, Work};
+use crate::log_owner::LogOwner;
 use crate::position::{LogPlace, without_time};
 use crate::rows::table_names::NameCase;
 
@@ -124,7 +124,7 @@ fn mapping_of(
 }
 
 impl SourceLog for MysqlLog {
-    fn open<'a>(&'a mut self, _: Epoch, published: Published<'a>) -> Work<'a, ()> {
+    fn open<'a>(&'a mut self, _: LogOwner, published: Published<'a>) -> Work<'a, ()> {
         Box::pin(async move {
             // Both before the check, so that a restart after it ends them.
             let (mut checked, polled) = (self.session().await?, self.session().await?);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use futures::FutureExt;
-use holdfast_model::id::Epoch;
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 use postgres_protocol::escape::escape_identifier;
@@ -26,6 +25,7 @@ use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume};
 use crate::interface::{
     CutChanges, FollowedTable, LogEndMark, LoggedTables, Published, SourceLog, SourceSession, Work,
 };
+use crate::log_owner::LogOwner;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::message::WireBytes;
 use crate::pgoutput::reader::WalReader;
@@ -92,12 +92,12 @@ impl PostgresLog {
         })
     }
 
-    async fn start(&mut self, epoch: Epoch, published: Published<'_>) -> Result<OpenStream, WorkError> {
+    async fn start(&mut self, owner: LogOwner, published: Published<'_>) -> Result<OpenStream, WorkError> {
         let (source, (read, last)) = (self.source.clone(), self.reader.resume());
         let session = Some(source.session().await?).filter(|session| session.server() == self.server);
         let mut session = session.ok_or_else(WorkError::other_server)?;
         let (mut replication, facts) = source.replication(&session.facts).await?;
-        source.slot.take_over(&mut replication, &facts, epoch).await?;
+        source.slot.take_over(&mut replication, &facts, owner).await?;
         let published = published.shared();
         session.check_log(&self.resume(), published.clone().boxed()).await?;
         // Such rows hold positions that the server may have given to other rows. No verification frees those.
@@ -171,9 +171,9 @@ impl PostgresLog {
 }
 
 impl SourceLog for PostgresLog {
-    fn open<'a>(&'a mut self, epoch: Epoch, published: Published<'a>) -> Work<'a, ()> {
+    fn open<'a>(&'a mut self, owner: LogOwner, published: Published<'a>) -> Work<'a, ()> {
         Box::pin(async move {
-            self.open = Some(self.start(epoch, published).await?);
+            self.open = Some(self.start(owner, published).await?);
             Ok(())
         })
     }

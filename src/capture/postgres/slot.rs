@@ -5,12 +5,11 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use holdfast_model::id::Epoch;
-
 use super::client::APPLICATION;
 use super::connection::{PostgresConnection, unexpected};
 use super::server::{PostgresFacts, SYNCS_SLOTS, SlotFacts};
 use crate::blocking_error::WorkError;
+use crate::log_owner::LogOwner;
 use crate::pgoutput::lsn::Lsn;
 
 const LOCK_TIMEOUT: &str = "55P03";
@@ -72,16 +71,16 @@ impl SourceSlot {
         }
     }
 
-    /// Ends the stream of an owner with a lower epoch, and names this connection so that later owners can do the same.
+    /// Ends the stream of this cluster's earlier owner, and names this connection so that later owners can do the same.
     pub async fn take_over(
         &self,
         replication: &mut PostgresConnection,
         facts: &PostgresFacts,
-        epoch: Epoch,
+        owner: LogOwner,
     ) -> Result<(), WorkError> {
-        let prefix = format!("{APPLICATION} epoch ");
+        let prefix = format!("{APPLICATION} ");
         if let Some(SlotFacts { reader: Some((pid, application)), .. }) = &facts.slot {
-            if application.strip_prefix(&prefix).and_then(|it| it.parse::<Epoch>().ok()).is_none_or(|it| it >= epoch) {
+            if application.strip_prefix(&prefix).and_then(LogOwner::parse).is_none_or(|it| !owner.replaces(&it)) {
                 return Err(WorkError::Failed(format!(
                     "process {pid} ('{application}') reads the replication slot {}; if that is another cluster or program, give \
                      the [[source]] another `slot`",
@@ -90,7 +89,7 @@ impl SourceSlot {
             }
             replication.query(&format!("select pg_terminate_backend({pid}, 1000)")).await?;
         }
-        replication.query(&format!("set application_name = '{prefix}{epoch}'")).await.map(drop)
+        replication.query(&format!("set application_name = '{prefix}{owner}'")).await.map(drop)
     }
 
     /// Fails while it is read.

@@ -30,8 +30,8 @@ use crate::compare::counted_service::CountedSide;
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
 
-/// For owners that are being started.
-const OWNER_WAIT: Duration = Duration::from_secs(5);
+/// For owners that are being started, also after the loss of their node.
+const OWNER_WAIT: Duration = Duration::from_secs(15);
 /// For an owner to count what mq has.
 pub const COUNTING_WAIT: Duration = Duration::from_secs(60);
 

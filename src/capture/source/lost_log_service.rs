@@ -49,7 +49,8 @@ impl LostLog {
         let Some(resume) = self.searched.take() else { return Ok(end) };
         let from = LogCheckpoint { position: resume.place.position(), resume, ..LogCheckpoint::default() };
         let mut log = session.log(&from, followed_tables(parts))?;
-        log.open(parts.epoch, Box::pin(ready(PublishedEnd { position: Position::ZERO, is_certain: true }))).await?;
+        log.open(parts.log_owner(), Box::pin(ready(PublishedEnd { position: Position::ZERO, is_certain: true })))
+            .await?;
         // Stops at a full buffer or an error. If that misses a write, the next attempt sees later ones.
         let reading = async { while !log.reach((0, end.place), false) && log.read().await == Ok(false) {} };
         let _ = tokio::time::timeout(parts.settings.answer.duration(), reading).await;

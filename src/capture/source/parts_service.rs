@@ -3,9 +3,10 @@
 //! Invariant: it imports none of those steps.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
+use holdfast_model::cluster_id::ClusterId;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::Tier;
 use holdfast_model::position::Position;
@@ -26,6 +27,7 @@ use crate::compare::counted_service::CountedSide;
 use crate::join::JoinLimits;
 use crate::join::erased_owners::ErasedOwners;
 use crate::join::folder_service::{JoinFolder, SourceJoinFiles};
+use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::row_buffer::RowBuffer;
@@ -42,6 +44,8 @@ pub struct CaptureParts {
     pub partitions: u16,
     /// Epoch of the task's assignment. The masters refuse checkpoints of lower epochs.
     pub epoch: Epoch,
+    /// The masters may choose it after the capture has begun.
+    pub cluster: Arc<OnceLock<ClusterId>>,
     pub mq: Arc<dyn Mq>,
     /// Receive the batches that mq refuses. `None`: such batches wait for mq.
     pub gates: Option<Arc<dyn DirectGates>>,
@@ -59,6 +63,10 @@ pub struct CaptureParts {
 }
 
 impl CaptureParts {
+    pub fn log_owner(&self) -> LogOwner {
+        LogOwner { epoch: self.epoch, cluster: self.cluster.get().copied() }
+    }
+
     /// The name under which the table's rows are published.
     pub fn stream(&self, captured: &CapturedTable) -> String {
         format!("{}/{}", self.source.name, captured.stream())

@@ -113,7 +113,7 @@ impl SourceWorker {
         if !is_checked && self.checked_session(&followed.server).await?.is_none() {
             return Ok(SourceWork::FailOver);
         }
-        follower.log.open(parts.epoch, Box::pin(furthest_published(&parts, &followed))).await?;
+        follower.log.open(parts.log_owner(), Box::pin(furthest_published(&parts, &followed))).await?;
         (self.lost_log, follower.end_seen) = (None, None);
         let (settings, mut watching) = (parts.settings.clone(), JoinSet::new());
         watching.spawn(TableWatcher { parts, source: self.source.clone(), followed }.run());

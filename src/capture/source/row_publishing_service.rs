@@ -90,6 +90,8 @@ impl RowPublishing {
                 match by_difference_service::counted_rows(&parts, counted, captured, (&before, &begun)).await {
                     Ok(comparison) => table.comparison = Some(comparison),
                     Err(error) if captured.keeps_other_rows() => return Err(error),
+                    // This node could not read the table from scratch either, and the previous numbers would be gone.
+                    Err(error @ WorkError::DiskFailed(_)) => return Err(error),
                     // Today's numbers must not wait for cold (design I12).
                     Err(error) => {
                         let (source, reason) = (&parts.source.name, error.to_text());

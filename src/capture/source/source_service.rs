@@ -177,7 +177,9 @@ async fn stop_deadline(stop_signal: &mut watch::Receiver<bool>, work: SourceWork
 fn input_of(result: Result<SourceWork, WorkError>) -> Input {
     match result {
         Ok(work) => Input::Next(work),
-        Err(WorkError::Failed(reason) | WorkError::ServerIdConflict(reason)) => Input::Failed { reason, tier: None },
+        Err(WorkError::Failed(reason) | WorkError::DiskFailed(reason) | WorkError::ServerIdConflict(reason)) => {
+            Input::Failed { reason, tier: None }
+        }
         Err(WorkError::TierFailed { tier, reason }) => Input::Failed { reason, tier: Some(tier) },
         Err(WorkError::Blocked(error) | WorkError::TruncatedLog(error)) => Input::Blocked(error),
         Err(WorkError::Fenced) => Input::Fenced,

@@ -178,7 +178,8 @@ pub fn conditions(
     let mut conditions = unowned(group, required);
     conditions.extend(from_reports(now_ms, group, sessions));
     conditions.extend([old_answers(now_ms, group, sessions), no_store(now_ms, group, sessions), masters(group)]);
-    conditions.push(super::documents::condition(sessions.reports(now_ms, group.catalog).map(|(_, report, _)| report)));
+    conditions
+        .extend(super::cold_warnings::conditions(sessions.reports(now_ms, group.catalog).map(|(_, report, _)| report)));
     conditions
 }
 

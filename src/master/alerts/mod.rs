@@ -3,7 +3,7 @@
 //! Invariant: incidents open and close without an operator, once each.
 
 pub mod alarms;
-mod documents;
+mod cold_warnings;
 pub mod history;
 pub mod no_master;
 pub mod plain_incident;

@@ -5,7 +5,7 @@
 
 use holdfast_model::incident::{Incident, IncidentKind, NO_MASTER, NO_STORE, OLD_ANSWERS, OUTDATED_NODES, UNFIT_NODES};
 use holdfast_model::mode::{Policy, Tier};
-use holdfast_model::report::{DOCUMENTS, OLD_MS};
+use holdfast_model::report::{DOCUMENTS, EXPIRY, OLD_MS};
 use holdfast_model::task::Task;
 
 use super::alarms::{ALERTS, ANSWERS, FAILING_TASKS, MASTERS, SLAVES_FOR_KV, TASKS_NOT_STARTED, VERIFICATION};
@@ -59,6 +59,7 @@ fn of_subject(subject: &str) -> Option<String> {
         ANSWERS => "the cache has differed from its fallback.".into(),
         VERIFICATION => "a table has differed from its database.".into(),
         DOCUMENTS => "documents in Elasticsearch are behind; answers are not affected.".into(),
+        EXPIRY => "a lifecycle rule of the bucket removes objects that are needed.".into(),
         _ => "it needs an operator.".into(),
     })
 }

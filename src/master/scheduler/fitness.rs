@@ -1,5 +1,5 @@
-//! Decides which nodes should not work in which roles: their clock is off, or they are cut off from a tier or one of its servers.
-//! A node that is cut off from a source is unfit for that source alone. Pure.
+//! Decides which nodes should not work in which roles: their clock is off, their disk is full, or they are cut off from a tier or one
+//! of its servers. A node that is cut off from a source is unfit for that source alone. Pure.
 //!
 //! Invariant: tasks and clients are sent away from a node only if a fit one can take them. The exception is a clock that is far off
 //! (design I15, I16).
@@ -89,16 +89,16 @@ impl Fitness {
         self.endpoints.update(now_ms, catalog, sessions);
         let before = std::mem::take(&mut self.barred);
         for (node, endpoint) in self.endpoints.cut_off() {
-            match endpoint {
+            let roles: Vec<Role> = match endpoint {
                 Endpoint::Source(source) => {
                     self.barred.push(BarredOwner { node: node.clone(), task: Task::Capture(source.clone()) });
+                    continue;
                 }
-                Endpoint::Server { tier, .. } => {
-                    let roles = Role::ALL.into_iter().filter(|role| role.uses(*tier));
-                    self.unfit.extend(roles.map(|role| Unfit { node: node.clone(), role, is_last_resort: true }));
-                    self.reasons.entry(node.clone()).or_insert_with(|| describe(node, endpoint));
-                }
-            }
+                Endpoint::Server { tier, .. } => Role::ALL.into_iter().filter(|role| role.uses(*tier)).collect(),
+                Endpoint::Disk => vec![Role::Store, Role::Capture, Role::Slave],
+            };
+            self.unfit.extend(roles.into_iter().map(|role| Unfit { node: node.clone(), role, is_last_resort: true }));
+            self.reasons.entry(node.clone()).or_insert_with(|| describe(node, endpoint));
         }
         self.has_changed |= self.barred != before;
     }
@@ -174,6 +174,9 @@ fn describe(node: &NodeName, endpoint: &Endpoint) -> String {
     let what = match endpoint {
         Endpoint::Server { tier, .. } => format!("a server of {} (`holdfast status -o json` names it)", tier.name()),
         Endpoint::Source(source) => format!("the source {source}"),
+        Endpoint::Disk => {
+            return format!("{node} cannot write to its data folder: free space there, or replace the disk");
+        }
     };
     format!("{node} cannot reach {what}, and others can: check its network and its login")
 }

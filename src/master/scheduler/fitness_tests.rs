@@ -152,3 +152,16 @@ fn i16_an_unfit_node_is_better_than_none_unless_its_clock_is_far_off() {
         assert_eq!((world.owned(1), node(&mut world, 1).verdict.1.clone()), (owned, None));
     }
 }
+
+#[test]
+fn i16_a_full_disk_moves_tasks_only_while_another_has_room() {
+    let mut world = cluster(&[0, 0, 0]);
+    let moves = world.moves;
+    (0..3).for_each(|number| node(&mut world, number).reaches = [(Endpoint::Disk, false)].into());
+    world.pass(10_000);
+    assert_eq!(world.moves, moves);
+    [0, 2].into_iter().for_each(|number| node(&mut world, number).reaches = [(Endpoint::Disk, true)].into());
+    world.pass(15_000);
+    assert_eq!(world.owned(1), ALL / 6, "it keeps its gates");
+    assert!(incident(&world).contains("n1 cannot write to its data folder"), "{}", incident(&world));
+}

@@ -105,7 +105,7 @@ impl EndpointAccess {
         for ((_, endpoint), access) in &mut self.0 {
             let is_in_use = match endpoint {
                 Endpoint::Server { tier, .. } => catalog.tier(*tier).mode == Mode::Normal,
-                Endpoint::Source(_) => true,
+                Endpoint::Source(_) | Endpoint::Disk => true,
             };
             access.is_cut_off |= access.keeps_failing(now_ms) && working.contains(endpoint) && is_in_use;
         }

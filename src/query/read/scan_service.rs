@@ -186,7 +186,13 @@ impl BlockReader {
                 Some(pinned) => pinned,
                 None => {
                     let cache = self.rows.lease();
-                    let archived = owners.archive(request.key.partition, asked.table.metric.table.name.clone()).await;
+                    let (partition, table) = (request.key.partition, &asked.table.metric.table.name);
+                    let archived = match owners.archive(partition, table.clone()).await {
+                        Err(error) if shows.is_none() => {
+                            owners.last_archive(partition, table.clone()).await.or(Err(error))
+                        }
+                        archived => archived,
+                    };
                     Arc::new(PinnedArchive { archived: archived.map_err(|error| Failure::File(error.into()))?, cache })
                 }
             };

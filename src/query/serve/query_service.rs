@@ -326,6 +326,10 @@ impl QueryService {
         timeout_at(deadline.into(), work).map(move |done| done.unwrap_or(Err(QueryError::Deadline(limit_ms))))
     }
 
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
     /// Counts what a client gets, for `/metrics`.
     pub(crate) fn counted(&self, outcome: Result<QueryResult, QueryError>) -> Result<QueryResult, QueryError> {
         let metrics = &self.metrics;

@@ -212,6 +212,9 @@ impl Partition {
 
     /// Decides which days hot and the cache do not get.
     fn omit_history(&mut self, now_ms: i64, today: Option<Day>) {
+        // A store that is a task begins empty, often before the clock is confirmed. Omitted days are only read from elsewhere.
+        let local_day = || self.catalog.calendar().day_of(now_ms * 1_000);
+        let today = today.or_else(|| self.settings.is_kv_volatile.then(local_day));
         let kept = Some(self.settings.sink_keep_days).filter(|days| *days > 0 && self.has_cold);
         self.history.set_first_kept(&self.catalog, kept.and_then(|days| Some(today?.saturating_sub_unsigned(days))));
         for (name, capacity) in [(SinkName::Hot, None), (SinkName::Cache, self.cache_capacity)] {
@@ -224,6 +227,10 @@ impl Partition {
                 _ if !sink.lacks_any() => sink.omitted().clone(),
                 // Each restart empties the embedded cache. It must not cost a read of all the years, which would only evict each other.
                 Some(bytes) => self.state.closed.days_if_above(bytes),
+                // Likewise each new store. It would drop those days again.
+                None if self.settings.is_kv_volatile => {
+                    sink.omitted().union(&self.state.closed.days_if_above(0)).intersection(self.history.days())
+                }
                 None => sink.omitted().intersection(self.history.days()),
             };
             if is_loading {

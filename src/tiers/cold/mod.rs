@@ -22,6 +22,7 @@ pub mod file_index;
 pub mod file_store;
 mod file_totals;
 pub mod hbase;
+mod no_store;
 pub mod parquet_copies;
 pub mod parquet_documents;
 pub mod parquet_file;
@@ -36,6 +37,7 @@ pub mod row_difference;
 pub mod s3;
 mod s3_check;
 mod s3_errors;
+mod s3_expiry;
 pub mod s3_role;
 
 use std::ops::Range;
@@ -92,6 +94,11 @@ pub trait Cold: PartitionFiles {
     /// As `file`, for a query. It may come from a copy, so it does not show that the store has the file.
     fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
         self.file(partition, name)
+    }
+
+    /// The same tier without any request to its store: it has what the nodes have copied. `None`: they copy nothing.
+    fn copies(&self) -> Option<Arc<dyn Cold>> {
+        None
     }
 
     /// As `Sink::define`.

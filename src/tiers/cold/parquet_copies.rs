@@ -181,11 +181,14 @@ impl FileCopies {
         Ok(Some(bytes))
     }
 
+    /// The copy is kept in any case: queries need a file while it waits in the spool.
     pub(super) async fn put(&self, store: &dyn FileStore, file: FileId, bytes: Bytes) -> Result<(), TierError> {
         let purges = self.purges.load(Ordering::SeqCst);
-        store.put(&file.1, bytes.clone()).await?;
-        self.keep(file, bytes, purges).await;
-        Ok(())
+        let stored = store.put(&file.1, bytes.clone()).await;
+        if self.shelf.size(&file).is_none() {
+            self.keep(file, bytes, purges).await;
+        }
+        stored
     }
 
     /// `purges`: their number before the store was asked. False: it is not kept.

@@ -10,6 +10,7 @@
 //! that is put counts only if there is no higher one.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
 use bytes::Bytes;
@@ -53,12 +54,13 @@ pub struct FileStoreOptions {
     pub file_rows: usize,
 }
 
+#[derive(Clone)]
 pub struct Objects {
     pub(super) store: Arc<dyn FileStore>,
     pub options: FileStoreOptions,
-    partitions: Vec<Partition>,
-    recent: ShardedCache<String, Bytes>,
-    pub(super) decoded: DecodedFiles,
+    partitions: Arc<[Partition]>,
+    recent: Arc<ShardedCache<String, Bytes>>,
+    pub(super) decoded: Arc<DecodedFiles>,
     pub(super) copies: OnceLock<Arc<FileCopies>>,
 }
 
@@ -68,6 +70,8 @@ struct Partition {
     writing: Mutex<()>,
     /// The newest root that this process has seen.
     known: RwLock<Option<Arc<NumberedRoot>>>,
+    /// The next root was put without an answer, and may yet arrive.
+    may_have_next: AtomicBool,
 }
 
 /// A root and its number; zero: there is none yet.
@@ -131,10 +135,15 @@ impl Objects {
             store,
             options,
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
-            recent: ShardedCache::new(undecoded_bytes),
-            decoded: DecodedFiles::new(options.memory_bytes - undecoded_bytes, options.workers),
+            recent: ShardedCache::new(undecoded_bytes).into(),
+            decoded: DecodedFiles::new(options.memory_bytes - undecoded_bytes, options.workers).into(),
             copies: OnceLock::new(),
         }
+    }
+
+    /// With the same memory and copies.
+    pub fn with_store(&self, store: Arc<dyn FileStore>) -> Self {
+        Self { store, ..self.clone() }
     }
 
     pub fn forget_files(&self) {
@@ -310,10 +319,11 @@ impl Objects {
     }
 
     pub async fn known(&self, partition: PartitionId) -> Result<Arc<NumberedRoot>, TierError> {
-        let known = read(&self.partition(partition).known).clone();
+        let Partition { known, may_have_next, .. } = self.partition(partition);
+        let known = read(known).clone().filter(|_| !may_have_next.load(Ordering::SeqCst));
         match known {
             Some(known) => Ok(known),
-            None => self.load(partition).await,
+            None => self.load(partition).await.inspect(|_| may_have_next.store(false, Ordering::SeqCst)),
         }
     }
 
@@ -328,8 +338,7 @@ impl Objects {
         let is_there = match self.store.create(&root_path(partition, number), codec::encode(&root).into()).await {
             Ok(is_there) => is_there,
             Err(error) => {
-                // It may yet arrive.
-                *write(&self.partition(partition).known) = None;
+                self.partition(partition).may_have_next.store(true, Ordering::SeqCst);
                 return Err(error);
             }
         };

@@ -22,6 +22,7 @@ use tracing::warn;
 
 use super::file_index::FileEntry;
 use super::file_store::FileStore;
+use super::no_store::NoStore;
 use super::parquet_copies::{CopiedFile, FileCopies, WantedCopy};
 use super::parquet_documents::DocumentMirror;
 use super::parquet_folder::ObjectFolder;
@@ -230,6 +231,11 @@ impl Cold for ParquetStore {
         let Some(checksum) = checksum_in(&name) else { return self.file(partition, name) };
         let is_whole = move |bytes: &Bytes| crc32fast::hash(bytes) == checksum;
         async move { self.objects.read_or_copy(partition, &archive_path(partition, &name)?, is_whole).await }.boxed()
+    }
+
+    fn copies(&self) -> Option<Arc<dyn Cold>> {
+        self.objects.copies.get()?;
+        Some(Arc::new(Self { objects: self.objects.with_store(Arc::new(NoStore)).into(), ..self.clone() }))
     }
 
     fn define(&self, catalog: &Catalog) {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_model::units::Millis;
+use holdfast_runtime::clock::instant;
 use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
 use holdfast_runtime::secret::Secret;
 use http_body_util::BodyExt;
@@ -26,6 +27,7 @@ use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
 use super::s3_check::{self, ABSENCE};
 use super::s3_errors::ShortErrors;
+use super::s3_expiry::ExpiryNotices;
 use super::s3_role::RoleSource;
 
 /// Longer than any file.
@@ -140,6 +142,7 @@ pub struct S3Bucket {
     recipe: Box<(AmazonS3Builder, String)>,
     store: Arc<PrefixStore<AmazonS3>>,
     deadline: Millis,
+    expiry: Arc<ExpiryNotices>,
 }
 
 impl S3Error {
@@ -176,7 +179,9 @@ impl S3Bucket {
             }
             _ => bucket.clone(),
         };
-        Self::through(settings, secrets, role, Connector { bucket, tokens })
+        let expiry = Arc::<ExpiryNotices>::default();
+        let connector = Connector { bucket, tokens, expiry: expiry.clone() };
+        Ok(Self { expiry, ..Self::through(settings, secrets, role, connector)? })
     }
 
     /// With the role that the environment names, and something that carries all requests.
@@ -222,6 +227,7 @@ impl S3Bucket {
         Ok(Self {
             store: Arc::new(PrefixStore::new(store, folder.clone())),
             deadline: settings.deadline,
+            expiry: Arc::default(),
             recipe: Box::new((builder, folder)),
         })
     }
@@ -242,7 +248,12 @@ impl S3Bucket {
 
     /// Refuses a store that lacks what the tier relies on. Gives advice.
     pub async fn check(&self) -> Result<Vec<String>, S3Error> {
-        s3_check::check(&*self.store).await
+        Ok(s3_check::check(&*self.store).await?.into_iter().chain(self.expiry()).collect())
+    }
+
+    /// Says that a lifecycle rule removes objects, if recent answers have shown one.
+    pub fn expiry(&self) -> Option<String> {
+        self.expiry.advice(instant())
     }
 }
 
@@ -252,6 +263,7 @@ struct Connector {
     bucket: HttpClient,
     /// For the token service, whose certificate is not of the endpoint's authority.
     tokens: HttpClient,
+    expiry: Arc<ExpiryNotices>,
 }
 
 impl HttpConnector for Connector {
@@ -275,6 +287,7 @@ impl HttpService for Connector {
             };
             HttpError::new(kind, failure)
         })?;
+        self.expiry.note(instant(), answer.headers());
         Ok(answer.map(Into::into))
     }
 }

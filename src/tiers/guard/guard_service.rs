@@ -84,7 +84,12 @@ impl TierGuard {
     }
 
     pub fn is_in_use(&self) -> bool {
-        self.condition.borrow().refusal.is_none()
+        self.condition.borrow().refusal.is_none() && self.check_ownership().is_ok()
+    }
+
+    /// Not by an operator, and not because it is another cluster's.
+    pub fn is_refused_for_failures(&self) -> bool {
+        self.condition.borrow().trouble.is_some() && self.check_ownership().is_ok()
     }
 
     pub fn tier(&self) -> Tier {

@@ -19,7 +19,7 @@ use crate::cache::{AnswerCache, AnswerChanges, AnswerId, EncodedAnswers};
 use crate::cold::{Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::kv::{Append, ChunkRead, Head, Kv, Snapshot};
 use crate::mq::{Mq, MqRead, Offset};
-use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierFuture};
+use crate::{Sink, SinkHead, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 
 /// An adapter behind its guard.
 pub struct Guarded<T: ?Sized> {
@@ -89,6 +89,9 @@ impl Mq for Guarded<dyn Mq> {
     fn publish(&self, partition: PartitionId, batch: Batch) -> TierFuture<'static, Offset> {
         let call = match self.guard.admit() {
             Ok(call) => call,
+            Err(_) if self.adapter.awaits_next_store() && self.guard.is_refused_for_failures() => {
+                return self.adapter.publish(partition, batch);
+            }
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };
         let (published, guard) = (self.adapter.publish(partition, batch), self.guard.clone());
@@ -204,6 +207,14 @@ impl AnswerCache for Guarded<dyn AnswerCache> {
     }
 }
 
+impl Guarded<dyn Cold> {
+    /// What stands in after this error. Not for an operator's drill, which is to show the worst case.
+    fn copies_after(&self, error: &TierError) -> Option<Arc<dyn Cold>> {
+        let has_failed = self.guard.is_in_use() || self.guard.is_refused_for_failures();
+        self.adapter.copies().filter(|_| has_failed && matches!(error, TierError::Unavailable { .. }))
+    }
+}
+
 impl Cold for Guarded<dyn Cold> {
     fn head(&self, partition: PartitionId) -> TierFuture<'_, SinkHead> {
         self.guard.call(|| self.adapter.head(partition))
@@ -214,11 +225,25 @@ impl Cold for Guarded<dyn Cold> {
     }
 
     fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead> {
-        self.guard.call_with_fallback(move || self.adapter.read(partition, query))
+        async move {
+            let read = self.guard.call_with_fallback(|| self.adapter.read(partition, query.clone())).await;
+            match read.as_ref().err().and_then(|error| self.copies_after(error)) {
+                Some(copies) => copies.read(partition, query).await.or(read),
+                None => read,
+            }
+        }
+        .boxed()
     }
 
     fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
-        self.guard.call(move || self.adapter.file_or_copy(partition, name))
+        async move {
+            let file = self.guard.call(|| self.adapter.file_or_copy(partition, name.clone())).await;
+            match file.as_ref().err().and_then(|error| self.copies_after(error)) {
+                Some(copies) => copies.file_or_copy(partition, name).await.or(file),
+                None => file,
+            }
+        }
+        .boxed()
     }
 
     fn define(&self, catalog: &Catalog) {
@@ -232,7 +257,15 @@ impl Cold for Guarded<dyn Cold> {
 
 impl PartitionFiles for Guarded<dyn Cold> {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
-        self.guard.call(move || self.adapter.put_file(partition, name, bytes))
+        async move {
+            let stored = self.guard.call(|| self.adapter.put_file(partition, name.clone(), bytes.clone())).await;
+            if let Some(copies) = stored.as_ref().err().and_then(|error| self.copies_after(error)) {
+                // It fails, too, and leaves a copy.
+                let _ = copies.put_file(partition, name, bytes).await;
+            }
+            stored
+        }
+        .boxed()
     }
 
     fn file(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {

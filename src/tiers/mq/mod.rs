@@ -64,6 +64,11 @@ pub trait Mq: Send + Sync {
     /// Removes the batches before `before`.
     fn trim(&self, partition: PartitionId, before: Offset) -> TierFuture<'_, ()>;
 
+    /// Does a publication wait for the next store, while other calls fail?
+    fn awaits_next_store(&self) -> bool {
+        false
+    }
+
     /// Makes sure that no other store has taken the log over. That was so this many milliseconds after the call.
     fn confirm(&self) -> TierFuture<'_, u64> {
         std::future::ready(Ok(0)).boxed()

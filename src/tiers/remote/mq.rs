@@ -14,7 +14,7 @@ use holdfast_runtime::clock::Clock;
 use tokio::time::sleep;
 
 use super::client::RemoteStore;
-use super::mq_publisher::RemotePublisher;
+use super::mq_publisher::{PublishTimeouts, RemotePublisher};
 use super::mq_watcher::RemoteWatcher;
 use super::request::TierCall;
 use crate::TierFuture;
@@ -34,14 +34,25 @@ pub struct RemoteMq {
 impl RemoteMq {
     /// To be called within a tokio runtime, on which publications and waits then run.
     pub fn start(store: &Arc<RemoteStore>) -> Self {
-        let (publisher, watcher) = (RemotePublisher::start(store.clone()), RemoteWatcher::start(store.clone()));
-        Self { store: store.clone(), publisher, watcher, confirmed_ms: Arc::new(i64::MAX.into()) }
+        let timeouts = PublishTimeouts { store: Duration::ZERO, answer: store.settings().deadline.duration() };
+        Self::new(store, timeouts, i64::MAX)
     }
 
-    /// For a store that another one may replace unnoticed. It is asked for confirmations until this is dropped.
-    pub fn confirming(self, clock: Clock) -> Self {
-        self.confirmed_ms.store(0, Ordering::SeqCst);
-        let (store, confirmed_ms) = (self.store.clone(), Arc::downgrade(&self.confirmed_ms));
+    fn new(store: &Arc<RemoteStore>, timeouts: PublishTimeouts, confirmed_ms: i64) -> Self {
+        let (publisher, watcher) =
+            (RemotePublisher::start(store.clone(), timeouts), RemoteWatcher::start(store.clone()));
+        Self { store: store.clone(), publisher, watcher, confirmed_ms: Arc::new(confirmed_ms.into()) }
+    }
+
+    /// As `start`, for a log in a bucket. Publications wait for the next store. One store may replace another unnoticed, so it is
+    /// asked for confirmations until this is dropped.
+    pub fn of_moving_store(store: &Arc<RemoteStore>, clock: Clock) -> Self {
+        let settings = store.settings();
+        // The store itself refuses batches once the bucket takes too long.
+        let timeouts =
+            PublishTimeouts { store: settings.deadline.duration(), answer: settings.long_deadline.duration() };
+        let mq = Self::new(store, timeouts, 0);
+        let (store, confirmed_ms) = (store.clone(), Arc::downgrade(&mq.confirmed_ms));
         tokio::spawn(async move {
             while let Some(confirmed_ms) = confirmed_ms.upgrade() {
                 let called_ms = clock.now_ms();
@@ -51,7 +62,7 @@ impl RemoteMq {
                 sleep(CONFIRM_PAUSE).await;
             }
         });
-        self
+        mq
     }
 }
 
@@ -67,6 +78,10 @@ impl Mq for RemoteMq {
 
     fn wait_for_offset(&self, partition: PartitionId, from: Offset) -> TierFuture<'_, ()> {
         self.watcher.arrived(partition, from).boxed()
+    }
+
+    fn awaits_next_store(&self) -> bool {
+        !self.publisher.timeouts.store.is_zero()
     }
 
     fn confirmed_ms(&self) -> i64 {

@@ -1,19 +1,22 @@
 //! Hands publications to the message queue of another process, in order, over one stream at a time.
 //!
-//! Invariant: a publication that was accepted is handed over even if its caller stops waiting. When the stream ends, the
+//! Invariant: a publication that was accepted is handed over even if its caller stops waiting. When the stream breaks, the
 //! outcome of those without an answer is unknown, and the next stream's session number keeps the store from doing them
-//! later.
+//! later. Only what no store has taken is sent again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use holdfast_model::batch::Batch;
 use holdfast_model::id::PartitionId;
 use holdfast_net::link::{NetError, StreamReader, StreamWriter};
 use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
+use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::body_stream;
 use super::client::{RemoteStore, busy, unavailable};
@@ -22,8 +25,20 @@ use super::stream_items::{self, Opening, PublicationItem, PublishResult};
 use crate::TierError;
 use crate::mq::Offset;
 
+const RETRY: Duration = Duration::from_millis(50);
+/// For the last answers of a store that was handed over.
+const LAST_ANSWERS: Duration = Duration::from_millis(500);
+
+/// How long a publication waits.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishTimeouts {
+    /// For a store that takes it.
+    pub store: Duration,
+    pub answer: Duration,
+}
+
 pub struct RemotePublisher {
-    store: Arc<RemoteStore>,
+    pub timeouts: PublishTimeouts,
     /// Bounded by `memory`.
     queue: mpsc::UnboundedSender<Publication>,
     memory: ByteBudget,
@@ -33,6 +48,8 @@ struct Publication {
     partition: PartitionId,
     batch: Batch,
     caller: Caller,
+    /// It fails if no store has taken it by then.
+    until: Instant,
 }
 
 struct Caller {
@@ -50,11 +67,11 @@ impl Caller {
 }
 
 impl RemotePublisher {
-    pub fn start(store: Arc<RemoteStore>) -> Self {
+    pub fn start(store: Arc<RemoteStore>, timeouts: PublishTimeouts) -> Self {
         let (queue, publications) = mpsc::unbounded_channel();
         let memory = ByteBudget::new(store.settings().publish_memory.bytes());
-        tokio::spawn(run(store.clone(), publications));
-        Self { store, queue, memory }
+        tokio::spawn(run(store, Outbox { untaken: VecDeque::new(), new: publications }));
+        Self { timeouts, queue, memory }
     }
 
     /// The batch takes its place in the order within this call, not when the future is polled.
@@ -63,7 +80,7 @@ impl RemotePublisher {
         partition: PartitionId,
         batch: Batch,
     ) -> impl Future<Output = Result<Offset, TierError>> + Send + 'static {
-        let deadline = self.store.settings().deadline.duration();
+        let deadline = self.timeouts.answer;
         let queued = self.enqueue(partition, batch);
         async move {
             match timeout(deadline, queued?).await {
@@ -86,28 +103,58 @@ impl RemotePublisher {
             return Err(busy(TIER, "too many batches wait for the store ([tiers.remote] publish_memory)"));
         };
         let (answer, answered) = oneshot::channel();
-        let publication = Publication { partition, batch, caller: Caller { answer, memory } };
+        let until = instant() + self.timeouts.store;
+        let publication = Publication { partition, batch, caller: Caller { answer, memory }, until };
         self.queue.send(publication).map_err(|_| unavailable(TIER, "the publisher has stopped"))?;
         Ok(answered)
     }
 }
 
-async fn run(store: Arc<RemoteStore>, mut queue: mpsc::UnboundedReceiver<Publication>) {
-    let mut session = 0;
-    while let Some(first) = queue.recv().await {
-        session += 1;
-        let moved = store.moved();
-        match store.open(TIER, Opening::Publish { instance: store.instance(), session }).await {
-            Ok(stream) => Session::default().run(stream, first, &mut queue, moved).await,
-            Err(error) => first.caller.answer(Err(error)),
+/// What is to be sent, in order.
+struct Outbox {
+    untaken: VecDeque<Publication>,
+    new: mpsc::UnboundedReceiver<Publication>,
+}
+
+impl Outbox {
+    async fn next(&mut self) -> Option<Publication> {
+        match self.untaken.pop_front() {
+            Some(next) => Some(next),
+            None => self.new.recv().await,
+        }
+    }
+
+    /// Those that can wait go first next time. The others fail.
+    fn put_back(&mut self, publications: impl Iterator<Item = Publication>, error: &TierError) {
+        let (now, later) = (instant(), std::mem::take(&mut self.untaken));
+        for publication in publications.chain(later) {
+            match now < publication.until {
+                true => self.untaken.push_back(publication),
+                false => publication.caller.answer(Err(error.clone())),
+            }
         }
     }
 }
 
-/// One stream, and the callers of its publications by number.
+async fn run(store: Arc<RemoteStore>, mut outbox: Outbox) {
+    let mut session = 0;
+    while let Some(first) = outbox.next().await {
+        session += 1;
+        let moved = store.moved();
+        match store.open(TIER, Opening::Publish { instance: store.instance(), session }).await {
+            Ok(stream) => Session::default().run(stream, first, &mut outbox, moved).await,
+            Err(error) => outbox.put_back([first].into_iter(), &error),
+        }
+        if !outbox.untaken.is_empty() {
+            sleep(RETRY).await;
+        }
+    }
+}
+
+/// One stream, and its publications without an answer, by number.
 #[derive(Default)]
 struct Session {
-    callers: Mutex<HashMap<u64, Caller>>,
+    sent: Mutex<BTreeMap<u64, Publication>>,
 }
 
 impl Session {
@@ -115,48 +162,62 @@ impl Session {
         self,
         (writer, reader): (StreamWriter, StreamReader),
         first: Publication,
-        queue: &mut mpsc::UnboundedReceiver<Publication>,
+        outbox: &mut Outbox,
         moved: impl Future<Output = String>,
     ) {
-        let ended = tokio::select! {
-            reason = moved => Err(reason),
-            ended = self.send_all(writer, first, queue) => ended,
-            ended = self.receive_results(reader) => ended,
+        let mut results = pin!(self.receive_results(reader));
+        let sending = async {
+            // A store that reads no more still answers. If the stream is broken, the results say so.
+            let _ = self.send_all(writer, first, outbox).await;
+            std::future::pending().await
         };
-        let reason = ended.err().unwrap_or_else(|| "the store ended the stream".into());
-        for (_, caller) in lock(&self.callers).drain() {
-            caller.answer(Err(unavailable(TIER, format!("{reason}; whether it was published is not known"))));
-        }
+        let ended = tokio::select! {
+            // In this order, so that `first` is noted as sent.
+            biased;
+            ended = sending => ended,
+            ended = &mut results => Ok(ended),
+            reason = moved => Err(reason),
+        };
+        let ended = match ended {
+            Ok(ended) => ended,
+            Err(reason) => timeout(LAST_ANSWERS, results).await.unwrap_or(Err(reason)),
+        };
+        let unanswered = std::mem::take(&mut *lock(&self.sent)).into_values();
+        let Err(reason) = ended else {
+            return outbox.put_back(unanswered, &unavailable(TIER, "the store has not taken it"));
+        };
+        let unknown = unavailable(TIER, format!("{reason}; whether it was published is not known"));
+        unanswered.for_each(|publication| publication.caller.answer(Err(unknown.clone())));
     }
 
     async fn send_all(
         &self,
         mut writer: StreamWriter,
         first: Publication,
-        queue: &mut mpsc::UnboundedReceiver<Publication>,
-    ) -> Result<(), String> {
+        outbox: &mut Outbox,
+    ) -> Result<(), NetError> {
         let mut next = Some(first);
         let mut number = 0;
-        while let Some(Publication { partition, batch, caller }) = next {
+        while let Some(publication) = next {
             number += 1;
-            lock(&self.callers).insert(number, caller);
-            let (item, rows) = PublicationItem::seal(number, partition, batch);
-            writer.write(item).await.map_err(text)?;
-            body_stream::write(&mut writer, rows.into_iter()).await.map_err(text)?;
-            next = queue.recv().await;
+            let (item, rows) = PublicationItem::seal(number, publication.partition, publication.batch.clone());
+            lock(&self.sent).insert(number, publication);
+            writer.write(item).await?;
+            body_stream::write(&mut writer, rows.into_iter()).await?;
+            next = outbox.next().await;
         }
         // The publisher was dropped. The results of what it published still come.
-        writer.finish().map_err(text)?;
-        std::future::pending().await
+        writer.finish()
     }
 
+    /// A clean end says that the store has answered all that it took.
     async fn receive_results(&self, mut reader: StreamReader) -> Result<(), String> {
         while let Some(item) = reader.read().await.map_err(text)? {
             let results: Vec<PublishResult> = stream_items::open(&item).map_err(|error| error.to_string())?;
-            let mut callers = lock(&self.callers);
+            let mut sent = lock(&self.sent);
             for (number, result) in results {
-                if let Some(caller) = callers.remove(&number) {
-                    caller.answer(result);
+                if let Some(publication) = sent.remove(&number) {
+                    publication.caller.answer(result);
                 }
             }
         }

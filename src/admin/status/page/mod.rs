@@ -43,6 +43,7 @@ pub fn parts(view: &ClusterView) -> Vec<PagePart> {
     vec![
         part("headline", None, headline(view)),
         part("advice", None, advice(view)),
+        part("availability", Some("Availability"), availability(view)),
         part("flow", Some("Flow"), flow::flow(view)),
         part("charts", Some("Over time"), charts::charts(view)),
         part("partitions", Some("Partitions"), map::partitions(view)),
@@ -64,7 +65,7 @@ pub fn title(view: &ClusterView) -> String {
 /// The whole page. `assets` is the version of its files. `grant`: `None` if there are no tokens.
 pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
     let may_get = |path: &str| grant.is_none_or(|grant| grant.allows("GET", path));
-    let icon = format!("/page.svg?{assets}");
+    let icon = format!("page.svg?{assets}");
     let has_numbers = numbers::answers_queries(view) && may_get("/api/v1/query");
     let viewer = Viewer {
         name: grant.map(|grant| grant.caller.name.as_str()),
@@ -85,8 +86,8 @@ pub fn page(view: &ClusterView, assets: &str, grant: Option<&Grant>) -> Markup {
                 noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); }
                 title { (title(view)) }
                 link rel="icon" href=(icon) type="image/svg+xml";
-                link rel="stylesheet" href={ "/page.css?" (assets) };
-                script src={ "/page.js?" (assets) } defer {}
+                link rel="stylesheet" href={ "page.css?" (assets) };
+                script src={ "page.js?" (assets) } defer {}
             }
             body {
                 a.skip href="#main" { "Skip to the cluster's state" }
@@ -117,9 +118,9 @@ fn tools(view: &ClusterView, has_docs: bool) -> Markup {
             span #live-words { noscript { "reloads every " (RELOAD_SECONDS) " s" } }
         }
         p.documents {
-            @if has_docs { a href="/docs/" { "API" } }
-            a href="/metrics" { "Metrics" }
-            a href="/api/v1/cluster" { "JSON" }
+            @if has_docs { a href="docs/" { "API" } }
+            a href="metrics" { "Metrics" }
+            a href="api/v1/cluster" { "JSON" }
         }
     }
 }
@@ -156,6 +157,16 @@ fn headline(view: &ClusterView) -> Markup {
                     p.cause { strong { (cause.what) } (since(cause, view)) ". " (cause.advice) }
                 }
             }
+        }
+    }
+}
+
+fn availability(view: &ClusterView) -> Markup {
+    let level = if view.availability.budget_used > 1.0 { Level::Warn } else { Level::Good };
+    html! {
+        @match view.availability.words() {
+            Some(words) => p { span.sign aria-hidden="true" { (sign(level)) } " " b { "Dashboards:" } " " (words) },
+            None => p.quiet { "No dashboard has been asked for yet." },
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::mq::Offset;
 
 const FOLDER: &str = "log";
 const ID_FILE: &str = "id";
+const PROBE_FILE: &str = "probe";
 /// The former store may still write.
 const FENCE_ATTEMPTS: usize = 16;
 const REMOVALS_AT_ONCE: usize = 8;
@@ -59,7 +60,12 @@ impl LogBucket {
 
     /// Of the last store. `None`: there is no log.
     pub async fn epoch(&self) -> Result<Option<Epoch>, TierError> {
-        Ok(self.newest().await?.map(|header| header.epoch))
+        Ok(self.tip().await?.map(|tip| tip.epoch))
+    }
+
+    /// The newest object, and the store that wrote it. `None`: there is no log.
+    pub async fn tip(&self) -> Result<Option<Tip>, TierError> {
+        Ok(self.newest().await?.map(|header| Tip::new(header.epoch, header.number)))
     }
 
     /// Only new masters do this. A store that made a log would take an emptied bucket for a new one (design I14).
@@ -76,9 +82,15 @@ impl LogBucket {
         codec::decode("id", &found).map_err(|source| TierError::Damaged { tier: TIER, place: ID_FILE.into(), source })
     }
 
-    /// Can this node read the log? Its first object is a fence.
+    /// Can this node read the log? Its first object is a fence, unless a lifecycle rule has removed it. A listing costs more.
     pub async fn probe(&self) -> Result<(), TierError> {
-        self.header(0).await?.map(drop).ok_or_else(|| unavailable(NO_LOG))
+        let has_log = self.header(0).await?.is_some() || self.newest().await?.is_some();
+        if has_log { Ok(()) } else { Err(unavailable(NO_LOG)) }
+    }
+
+    /// Writes an empty object beside the log.
+    pub async fn probe_writing(&self) -> Result<(), TierError> {
+        self.files.put(PROBE_FILE, Bytes::new()).await.map_err(of_mq)
     }
 
     /// Writes a fence behind the newest object.

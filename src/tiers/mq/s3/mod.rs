@@ -7,6 +7,7 @@ mod bucket;
 mod object;
 mod tail;
 mod trimmer;
+mod write_times;
 mod writer;
 
 use std::convert::Infallible;
@@ -28,6 +29,9 @@ use self::writer::LogWriter;
 use super::{Mq, MqRead, Offset};
 use crate::{TierError, TierFuture};
 
+/// A store whose requests take longer should make way for a node whose requests do not.
+pub const SLOW_REQUEST: Duration = Duration::from_secs(2);
+
 const TIER: &str = "mq";
 /// Earlier objects are fetched in rounds of so many, if memory and time allow. The first round is small, as their size is unknown.
 const FETCHES_AT_ONCE: std::ops::RangeInclusive<usize> = 4..=64;
@@ -42,7 +46,7 @@ fn unavailable(reason: impl ToString) -> TierError {
 pub struct LogOptions {
     /// Between two objects, unless they are large.
     pub interval: Duration,
-    /// For one request. Calls fail from then on, until the bucket answers.
+    /// For all attempts at one request. Calls fail from then on, until the bucket answers.
     pub timeout: Duration,
     pub trim_interval: Duration,
     /// For batches that wait, and again for objects that are being fetched.
@@ -50,9 +54,9 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    /// Writes queue behind the fetches in a weak bucket. If they timed out, the store would move, and the next would fetch it all again.
+    /// Writes queue behind the fetches in a weak bucket. If they were slow, the store would move, and the next would fetch it all again.
     fn next_fetches(&self, last: usize, took: Duration, largest_bytes: usize) -> usize {
-        let in_time = last as f64 * (self.timeout / 3).div_duration_f64(took);
+        let in_time = last as f64 * (SLOW_REQUEST / 3).div_duration_f64(took);
         (in_time as usize)
             .min(self.memory_bytes / largest_bytes)
             .clamp(*FETCHES_AT_ONCE.start(), *FETCHES_AT_ONCE.end())
@@ -113,6 +117,10 @@ impl S3Mq {
     /// An error while calls are refused.
     pub fn check(&self) -> Result<(), TierError> {
         self.writer.check()
+    }
+
+    pub fn is_slow(&self) -> bool {
+        self.writer.is_slow()
     }
 
     /// The objects before this one are trimmed.

@@ -1,7 +1,7 @@
 //! Gathers what callers publish, and writes it as the log's next object. Buckets bill each request, so requests are paced.
 //!
-//! Invariant: one request is in flight, and it is repeated until its outcome is known. A caller is answered only by a request that
-//! began after its call.
+//! Invariant: one object is being written, and its request is repeated until the outcome is known. A caller is answered only by a
+//! request that began after its call.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use holdfast_model::batch::Batch;
 use holdfast_model::id::PartitionId;
 use holdfast_runtime::clock::instant;
@@ -17,18 +18,15 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::object::LogHeader;
-use super::{LogOptions, S3Mq, TIER, unavailable};
+use super::write_times::WriteTimes;
+use super::{LogOptions, S3Mq, SLOW_REQUEST, TIER, unavailable};
 use crate::TierError;
 use crate::mq::Offset;
 
 /// So much is worth a request at once.
 const PROMPT_BYTES: usize = 1 << 20;
-/// An object ends behind the batch that reaches this size.
-const OBJECT_BYTES: usize = 8 << 20;
 /// Heartbeats alone wait for so many intervals.
 const HEARTBEAT_INTERVALS: u32 = 3;
-/// A large write may take as long as it would at this rate, beyond the timeout.
-const LEAST_BYTES_PER_SECOND: f64 = 1e6;
 /// Failed attempts before callers are refused. Buckets fail a request now and then.
 const QUIET_ATTEMPTS: u32 = 2;
 const RETRY: Duration = Duration::from_millis(200);
@@ -39,6 +37,9 @@ type Reply<T> = oneshot::Sender<Result<T, TierError>>;
 pub struct LogWriter {
     backlog: Mutex<Backlog>,
     changed: Notify,
+    times: Mutex<WriteTimes>,
+    /// From then on the bucket counts as slow, until a request ends in time.
+    slow_from: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -64,8 +65,8 @@ impl Backlog {
         }
     }
 
-    fn take_batches(&mut self) -> (Vec<(PartitionId, Batch)>, Vec<Reply<Offset>>) {
-        let (mut taken, left) = (Vec::new(), self.bytes.saturating_sub(OBJECT_BYTES));
+    fn take_batches(&mut self, bytes: usize) -> (Vec<(PartitionId, Batch)>, Vec<Reply<Offset>>) {
+        let (mut taken, left) = (Vec::new(), self.bytes.saturating_sub(bytes));
         while self.bytes > left
             && let Some(next) = self.batches.pop_front()
         {
@@ -89,6 +90,10 @@ async fn outcome<T>(queued: Result<oneshot::Receiver<Result<T, TierError>>, Tier
 impl LogWriter {
     pub fn check(&self) -> Result<(), TierError> {
         lock(&self.backlog).trouble.clone().map_or(Ok(()), Err)
+    }
+
+    pub fn is_slow(&self) -> bool {
+        lock(&self.slow_from).is_some_and(|from| from <= instant())
     }
 
     /// The batch takes its place within this call.
@@ -180,7 +185,8 @@ impl LogWriter {
 
     async fn write(&self, mq: &S3Mq, mut fail: impl FnMut(&TierError)) -> Result<(), TierError> {
         let mut header = LogHeader { removed: mq.trimmer.removed(), ..mq.tail.newest().next() };
-        let (batches, mut replies) = lock(&self.backlog).take_batches();
+        let bytes = lock(&self.times).object_bytes();
+        let (batches, mut replies) = lock(&self.backlog).take_batches(bytes);
         if let Some(last) = lock(&self.backlog).trim.take().filter(|last| last.number >= header.oldest) {
             header.trim_through(&last);
         }
@@ -190,45 +196,76 @@ impl LogWriter {
             answer(replies.drain(..), |_| Err(error.clone()));
             fail(error);
         };
-        self.insist(&mq.options, object.len(), || mq.bucket.put(header.number, object.clone()), fail).await?;
+        let put = || mq.bucket.put(header.number, object.clone());
+        let took = self.insist(&mq.options, object.len(), put, fail).await?;
+        lock(&self.times).add(object.len(), took);
         mq.written(&header, &object)?;
         answer(replies, |at| Ok(offsets[at]));
         Ok(())
     }
 
-    /// Repeats a request for as long as the bucket is away. Callers do not wait for that: `fail` answers them.
+    /// Repeats a request for as long as the bucket is unavailable. Callers do not wait for that: `fail` answers them. Gives the time
+    /// of the attempt that succeeded.
     async fn insist<F: Future<Output = Result<(), TierError>>>(
         &self,
         options: &LogOptions,
         bytes: usize,
         request: impl Fn() -> F,
         mut fail: impl FnMut(&TierError),
-    ) -> Result<(), TierError> {
-        let late = unavailable(format!("the bucket did not answer within {} ms", options.timeout.as_millis()));
+    ) -> Result<Duration, TierError> {
+        let times = *lock(&self.times);
+        let (slow_from, limit) = (instant() + SLOW_REQUEST + times.allowance(bytes), options.timeout);
+        lock(&self.slow_from).get_or_insert(slow_from);
         let mut give_up = |error: &TierError| {
             self.refuse(error);
             fail(error);
         };
-        let mut failures: u32 = 0;
-        loop {
-            let mut attempt = pin!(request());
-            let result = match timeout(options.timeout, &mut attempt).await {
-                Ok(result) => result,
-                Err(_) => {
-                    give_up(&late);
-                    let longer = Duration::from_secs_f64(bytes as f64 / LEAST_BYTES_PER_SECOND);
-                    timeout(longer, attempt).await.unwrap_or_else(|_| Err(late.clone()))
+        let (mut late, mut failures) = (pin!(sleep(limit + times.allowance(bytes)).fuse()), 0);
+        let took = loop {
+            let mut attempt = pin!(hedged(&request, times.overdue(bytes)));
+            let result = tokio::select! {
+                result = &mut attempt => result,
+                () = &mut late => {
+                    give_up(&unavailable(format!("the bucket did not answer within {} ms", limit.as_millis())));
+                    attempt.await
                 }
             };
             match result {
-                Ok(()) => break,
+                Ok(took) => break took,
                 Err(error) if !error.is_retryable() => return Err(error),
                 Err(error) if failures >= QUIET_ATTEMPTS => give_up(&error),
                 Err(_) => failures += 1,
             }
             sleep(RETRY).await;
-        }
+        };
         lock(&self.backlog).trouble = None;
-        Ok(())
+        lock(&self.slow_from).take_if(|_| instant() < slow_from);
+        Ok(took)
+    }
+}
+
+/// Makes a request, and beside it a new one whenever the last is overdue. The first stays, since the bucket may just be slow, and
+/// only its failure counts: it may be why the others fail.
+async fn hedged<F: Future<Output = Result<(), TierError>>>(
+    request: &impl Fn() -> F,
+    overdue: Duration,
+) -> Result<Duration, TierError> {
+    let timed = || async {
+        let began = instant();
+        request().await.map(|()| began.elapsed())
+    };
+    let further = async {
+        sleep(overdue).await;
+        loop {
+            match timeout(overdue, timed()).await {
+                Ok(Ok(took)) => return took,
+                Ok(Err(_)) => sleep(overdue).await,
+                Err(_) => {}
+            }
+        }
+    };
+    tokio::select! {
+        result = timed() => result,
+        took = further => Ok(took),
     }
 }

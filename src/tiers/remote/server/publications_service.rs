@@ -1,7 +1,8 @@
 //! Takes batches for mq from other processes, in order.
 //!
 //! Invariant: of one client, publications are handed to mq in the order of their numbers, and none of an older session once
-//! a newer one has begun. A publication that was handed over is done, even if its client never learns of it.
+//! a newer one has begun. A publication that was handed over is done, even if its client never learns of it. A stream ends
+//! cleanly only after the answers to all that were handed over.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -66,18 +67,26 @@ impl WriterSessions {
 
 type Publishing = BoxFuture<'static, PublishResult>;
 
-/// Serves one stream until its client ends it and mq has answered everything, or the connection ends.
+/// Serves one stream until its client or `closing` ends it and mq has answered everything, or the connection ends.
 pub async fn serve(
     tiers: &LocalTiers,
     session: WriterSession,
     stall: Duration,
     most: usize,
     (writer, reader): (StreamWriter, StreamReader),
+    closing: impl Future<Output = ()>,
 ) {
     let (sender, publishing) = mpsc::unbounded_channel();
     let slots = Arc::new(Semaphore::new(most.clamp(1, Semaphore::MAX_PERMITS)));
     let receiver = PublicationReceiver { tiers, session, stall, slots };
-    tokio::join!(receiver.publish_all(reader, sender), send_results(publishing, writer));
+    let taking = async {
+        tokio::select! {
+            biased;
+            () = closing => {}
+            () = receiver.publish_all(reader, sender) => {}
+        }
+    };
+    tokio::join!(taking, send_results(publishing, writer));
 }
 
 struct PublicationReceiver<'a> {

@@ -14,6 +14,7 @@ use holdfast_model::units::ByteSize;
 use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, NetError, Peer, StreamReader, StreamWriter};
 use holdfast_runtime::byte_budget::ByteBudget;
 use thiserror::Error;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -46,6 +47,8 @@ pub struct LocalTiers {
 pub struct TierServer {
     shared: Arc<Shared>,
     workers: Workers,
+    /// Each stream that may bring publications has a receiver.
+    is_closing: watch::Sender<bool>,
 }
 
 struct Shared {
@@ -82,7 +85,13 @@ impl TierServer {
             body_bytes: body.bytes(),
             settings,
         };
-        Ok(Arc::new(Self { shared: Arc::new(shared), workers }))
+        Ok(Arc::new(Self { shared: Arc::new(shared), workers, is_closing: watch::Sender::default() }))
+    }
+
+    /// Takes no more publications. Resolves once all that were taken are answered.
+    pub async fn stop_publications(&self) {
+        self.is_closing.send_replace(true);
+        self.is_closing.closed().await;
     }
 }
 
@@ -113,8 +122,14 @@ impl Handler for TierServer {
         reader: StreamReader,
     ) -> BoxFuture<'a, ()> {
         let (shared, boot, name) = (self.shared.clone(), peer.boot, peer.name.clone());
+        let is_closing = self.is_closing.subscribe();
+        if *is_closing.borrow() {
+            // Here, since the workers may be gone before they get to it.
+            let _ = writer.finish();
+            return std::future::ready(()).boxed();
+        }
         drop(self.workers.spawn(async move {
-            if let Err(error) = shared.serve_stream(boot, writer, reader).await {
+            if let Err(error) = shared.serve_stream(boot, writer, reader, is_closing).await {
                 // The peer sees that the stream was broken off, and reports it.
                 debug!(peer = name, %error, "stream ended early");
             }
@@ -135,19 +150,26 @@ impl Shared {
         boot: u128,
         writer: StreamWriter,
         mut reader: StreamReader,
+        mut is_closing: watch::Receiver<bool>,
     ) -> Result<(), StreamError> {
         let stall = self.settings.stall.duration();
         let opening = timeout(stall, reader.read()).await.map_err(|_| StreamError::Stalled)??;
         match stream_items::open(&opening.unwrap_or_default())? {
-            Opening::Request { bytes } => self.reply_to_stream(boot, bytes, writer, reader).await,
+            Opening::Request { bytes } => {
+                drop(is_closing);
+                self.reply_to_stream(boot, bytes, writer, reader).await
+            }
             Opening::Watch => {
+                drop(is_closing);
                 watches_service::serve(self.requests.tiers(), (writer, reader)).await;
                 Ok(())
             }
             Opening::Publish { instance, session } => {
                 let session = self.sessions.enter((boot, instance), session).ok_or(StreamError::OldSession)?;
                 let most = self.settings.publications;
-                publications_service::serve(self.requests.tiers(), session, stall, most, (writer, reader)).await;
+                let closing = is_closing.wait_for(|is_closing| *is_closing).map(drop);
+                publications_service::serve(self.requests.tiers(), session, stall, most, (writer, reader), closing)
+                    .await;
                 Ok(())
             }
         }

@@ -138,7 +138,7 @@ impl Copier {
     /// An error comes with whether to ask again. A server that is gone is not waited for.
     async fn fetch_once(&self, request: RequestBuilder) -> Result<Fetched, (bool, CommandFailure)> {
         let broken = |error: reqwest::Error| (!error.is_connect(), self.client.unreachable(&error));
-        let response = request.send().await.map_err(broken)?;
+        let response = super::client::with_length(request).send().await.map_err(broken)?;
         let tag = response.headers().get(ETAG).and_then(|tag| tagged_checksum(tag.to_str().ok()?));
         match (response.status(), tag) {
             (StatusCode::NOT_MODIFIED, Some(checksum)) => Ok(Fetched::Known(checksum)),

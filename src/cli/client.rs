@@ -186,6 +186,7 @@ impl Client {
 
     /// Sends a request. Any status but success is a failure.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, CommandFailure> {
+        let request = with_length(request);
         let again = request.try_clone();
         let response = request.send().await.map_err(|error| self.unreachable(&error))?;
         if response.status().is_success() {
@@ -227,6 +228,13 @@ impl Client {
         let reason = format!("cannot reach {server}: {error}; {way_out}");
         CommandFailure::new(Exit::Unreachable, reason)
     }
+}
+
+/// nginx passes requests on in HTTP/1.0 by default, where a POST without a length is malformed.
+pub fn with_length(request: RequestBuilder) -> RequestBuilder {
+    let built = request.try_clone().and_then(|it| it.build().ok());
+    let is_empty = built.is_some_and(|it| it.body().is_none() && !it.method().is_safe());
+    if is_empty { request.header(reqwest::header::CONTENT_LENGTH, 0) } else { request }
 }
 
 /// The problem in a response, or else its status.

@@ -51,6 +51,8 @@ pub struct Record {
     pub zone_rules: Option<u64>,
     /// Those of its owner's definitions. Records without sections have none.
     pub row_choices: RowChoices,
+    /// How many of the partition's keys its owner had deleted. Records without sections do not say.
+    pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
     /// The owner has undone later changes, to show an earlier commit.
     pub is_rolled_back: bool,

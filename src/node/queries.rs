@@ -21,7 +21,8 @@ use holdfast_query::alerts::alerts_service::{AlertCluster, AlertDeps, Alerts};
 use holdfast_query::alerts::exchange::AlertExchange;
 use holdfast_query::precomputed::analysis_message::{AnalysisReply, AnalysisRequest, AskAnalysis};
 use holdfast_query::precomputed::analysis_service::Analysis;
-use holdfast_query::precomputed::precomputation_service::{DeletedKeys, Precomputation, PrecomputationDeps};
+use holdfast_query::precomputed::precomputation_service::{Precomputation, PrecomputationDeps};
+use holdfast_query::read::deletions::DeletedKeys;
 use holdfast_query::serve::query_service::QueryService;
 use holdfast_query::subscriptions::polling_service;
 use holdfast_reports::owners_http::DashboardOwners;
@@ -113,6 +114,7 @@ impl QueryRole {
     ) -> Self {
         let (service, directories) = (Arc::new(service), router.directories.clone());
         let deleted: DeletedKeys = Arc::new(move || directories.borrow().deleted_keys.clone());
+        service.follow_deletions(deleted.clone());
         let analysis = Arc::new(Analysis::new(service.clone(), tiers.answers.clone(), deleted.clone()));
         let precomputation = Precomputation::new(PrecomputationDeps {
             service: service.clone(),

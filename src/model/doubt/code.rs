@@ -84,6 +84,9 @@ codes! {
     DefinitionChanged "definition-changed":
         "its table's `where` or inheritance has changed, and these results follow another definition",
         "Wait. If it lasts, `holdfast status` names the partitions that have no owner, or whose results are old.";
+    BeforeDeletion "before-deletion":
+        "these results are from before a partition key was deleted, and may still have its rows",
+        "Wait. If it lasts, `holdfast status` names the partitions that have no owner, or whose results are old.";
     RowsDiffer "rows-differ":
         "counted rows differ from the database's, and are read again",
         "Wait: it ends by itself.";

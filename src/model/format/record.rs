@@ -24,6 +24,7 @@ const ZONE_RULES: SectionTag<Option<u64>> = SectionTag::required(3);
 const COMMITS: SectionTag<Vec<SourceCommits>> = SectionTag::ignorable(4);
 const IS_ROLLED_BACK: SectionTag<bool> = SectionTag::ignorable(5);
 const ROW_CHOICES: SectionTag<RowChoices> = SectionTag::required(20);
+const DELETED_KEYS: SectionTag<u32> = SectionTag::ignorable(21);
 const RESTORED: SectionTag<Option<i64>> = SectionTag::ignorable(40);
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +49,7 @@ impl<'a> StoredRecord<'a> {
             lead.sections.put(OMITTED, &record.omitted);
             lead.sections.put(ZONE_RULES, &record.zone_rules);
             lead.sections.put(ROW_CHOICES, &record.row_choices);
+            lead.sections.put(DELETED_KEYS, &record.deleted_keys);
             lead.sections.put(COMMITS, &record.commits);
             lead.sections.put(IS_ROLLED_BACK, &record.is_rolled_back);
             lead.sections.put(RESTORED, &record.restored_ms);
@@ -78,6 +80,7 @@ impl<'a> StoredRecord<'a> {
             omitted: sections.take(OMITTED)?,
             zone_rules: sections.take(ZONE_RULES)?,
             row_choices: sections.take(ROW_CHOICES)?,
+            deleted_keys: sections.take(DELETED_KEYS)?,
             commits: sections.take(COMMITS)?,
             is_rolled_back: sections.take(IS_ROLLED_BACK)?,
             cluster_version,

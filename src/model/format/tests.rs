@@ -48,6 +48,7 @@ fn full_record(cluster_version: ClusterVersion) -> Record {
         omitted: vec![OmittedTable { id: MetricTableId(5), name: "gmv_day".into(), first_written: -3, before_ms: 700 }],
         zone_rules: Some(99),
         row_choices: cluster_version.has_sections().then(|| ("orders".into(), 4)).into_iter().collect(),
+        deleted_keys: cluster_version.has_sections().into(),
         commits: vec![SourceCommits {
             source: "shop".into(),
             shown: ShownCommits { reached, whole_from: Some(Position(38)) },

@@ -89,6 +89,7 @@ async fn evaluate_all(
         join_all(due.iter().map(|due| service.lookups.latest(&prepared(&due.rule).plan, due.rule.plans.catalog())))
             .await;
     let (empty, modes, room) = (plan.clone(), service.modes(), checks_per_attempt(due.len()));
+    let reader = service.reader.clone();
     let chosen = in_background(move || {
         let records = evidence.iter().map(|it| {
             let record = it.record.as_ref()?;
@@ -98,7 +99,7 @@ async fn evaluate_all(
                 &record.unavailable,
                 &record.omitted,
                 record.zone_rules,
-                &record.row_choices,
+                (&record.row_choices, record.deleted_keys),
             ))
         });
         let gaps = xxh3_64(&codec::to_bytes(&records.collect::<Vec<_>>()));
@@ -111,8 +112,13 @@ async fn evaluate_all(
             let ChosenChecks { ready, reason, passed } = choose(untried, room, |check| {
                 let (query, until_ms) = query_at(&rule, check, lookups.clone()).map_err(|error| error.to_string())?;
                 let read = empty.reads_of(&query);
-                let quality =
-                    query.quality(read.iter().map(|it| evidence[&it.partition]), rule.plans.catalog(), modes, now_ms);
+                let quality = query.quality(
+                    read.iter().map(|it| evidence[&it.partition]),
+                    rule.plans.catalog(),
+                    &reader.deletions,
+                    modes,
+                    now_ms,
+                );
                 let (coverage, obstacle) = (query.coverage(rule.plans.catalog()), obstacle(&quality, until_ms, now_ms));
                 Ok(CheckCandidate { query: (query, until_ms), coverage, obstacle })
             });

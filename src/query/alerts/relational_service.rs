@@ -83,7 +83,7 @@ async fn decide(
     for query in reads.into_iter().map(|read| BoundQuery::of(read.prepared, read.view)) {
         let keys = read_keys(&query.prepared.plan, &query.bound.scan, service.partitions);
         let records = keys.iter().map(|key| &records[usize::from(key.partition.0)]);
-        let quality = query.quality(records, rule.plans.catalog(), service.modes(), now_ms);
+        let quality = query.quality(records, rule.plans.catalog(), &service.reader.deletions, service.modes(), now_ms);
         obstacle(&quality, until_ms, now_ms).map_or(Ok(()), Err)?;
     }
     // It makes reads pass over a tier that is behind. For rows it would only keep them from being read at one commit.

@@ -24,9 +24,9 @@ use super::analysis_message::{AnalysisReply, AnalysisRequest, NumberedSegment};
 use super::batch_service::{BatchContext, compute};
 use super::frequent_queries::{DuePattern, FrequentQueries, PrecomputeLimits};
 use super::list_files_service::ListFiles;
-use super::precomputation_service::DeletedKeys;
 use super::{pack, unpack};
 use crate::QueryError;
+use crate::read::deletions::DeletedKeys;
 use crate::serve::offload_service::in_background;
 use crate::serve::query_service::QueryService;
 

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a precomputed answer says so, and as of when it is. It meets all that its request demands, or it is not given.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
@@ -25,14 +24,12 @@ use super::kept_answer::{AnswerSubject, KeptAnswer, deleted_among, identify};
 use super::log_service::LogFiles;
 use crate::QueryError;
 use crate::quality::ServedBy;
+use crate::read::deletions::DeletedKeys;
 use crate::serve::finish_service::DraftAnswer;
 use crate::serve::offload_service::compute;
 use crate::serve::query_service::{QueryRequest, QueryResult, QueryService};
 use crate::serve::share_service::QueryShare;
 use crate::sql::parameters::OwnedQueryText;
-
-/// The partition keys that operators have deleted so far.
-pub type DeletedKeys = Arc<dyn Fn() -> Arc<BTreeSet<Key>> + Send + Sync>;
 
 /// A crash loses the log of so much time.
 const FLUSH: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ pub mod cold_reading;
 pub mod commit_read_service;
 pub mod compare_service;
 pub mod comparison;
+pub mod deletions;
 pub mod differences;
 pub mod document_reads_service;
 pub mod moment_service;

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
+use super::deletions::KnownDeletions;
 use super::permit::LazyPermit;
 use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep};
 use super::scan::cache::RowsCache;
@@ -30,6 +31,7 @@ pub struct BlockReader {
     pub cold: Arc<dyn Cold>,
     pub owners: Arc<dyn OwnerReads>,
     pub blocks: LocalBlocks,
+    pub deletions: KnownDeletions,
     pub rows: RowsCache,
     pub single_flight: SingleFlight,
     /// Did the last read of the cache fail?

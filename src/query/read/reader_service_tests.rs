@@ -35,6 +35,7 @@ fn reader(world: &World, local_max_age_ms: u64) -> BlockReader {
     let mut settings = Settings::for_tests();
     settings.local_max_age.0 = local_max_age_ms;
     BlockReader {
+        deletions: Default::default(),
         cache: world.cache.clone(),
         hot: world.hot.clone(),
         cold: world.cold.clone(),

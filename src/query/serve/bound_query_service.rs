@@ -29,6 +29,7 @@ use crate::named_data::NamedData;
 use crate::note::AnswerNote;
 use crate::quality::{PartitionEvidence, Quality, QueryScope};
 use crate::read::blocks::{BlockOrigin, ReadKey, runs};
+use crate::read::deletions::KnownDeletions;
 use crate::read::reader_service::BlockReader;
 use crate::read::reading::{PartitionRead, ReadBlocks};
 use crate::relational::budget::stopped;
@@ -135,6 +136,7 @@ impl BoundQuery {
         &self,
         evidence: impl IntoIterator<Item = &'a PartitionEvidence>,
         catalog: &Catalog,
+        deletions: &KnownDeletions,
         modes: Modes,
         now_ms: i64,
     ) -> Quality {
@@ -156,13 +158,18 @@ impl BoundQuery {
         };
         let mut is_cut_otherwise = false;
         let mut has_other_rows = false;
+        let (due, mut is_before_deletion) = (deletions.due_for(scope.keys), false);
         let compare = |one: &&PartitionEvidence| {
+            is_before_deletion |= due.are_lacking_in(one);
             is_cut_otherwise |= one.record.as_ref().is_some_and(|record| !record.is_cut_by(calendar.mark()));
             has_other_rows |= one.record.as_ref().is_some_and(|record| record.has_other_rows_than(&table.metric.table));
         };
         let mut quality = Quality::of(evidence.into_iter().inspect(compare), scope, modes, now_ms);
         if is_cut_otherwise && !table.is_of_rows() {
             quality.add_doubt(DoubtCode::ZoneRulesDiffer, &table.name, NamedData::table(&table.name));
+        }
+        if is_before_deletion {
+            quality.add_doubt(DoubtCode::BeforeDeletion, &table.name, NamedData::table(&table.name));
         }
         if has_other_rows {
             quality.add_doubt(DoubtCode::DefinitionChanged, &table.name, NamedData::table(&table.name));

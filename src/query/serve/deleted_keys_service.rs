@@ -6,8 +6,14 @@ use holdfast_model::id::Key;
 use holdfast_rpc::caller::Caller;
 
 use super::query_service::QueryService;
+use crate::read::deletions::DeletedKeys;
 
 impl QueryService {
+    /// From now on, results that are older than a deletion are not exact.
+    pub fn follow_deletions(&self, deleted: DeletedKeys) {
+        self.reader.deletions.follow(deleted, self.partitions);
+    }
+
     pub fn forget_keys(&self, keys: &[Key]) {
         let written: Vec<String> = keys.iter().map(|key| key.to_string().replace('\'', "''")).collect();
         let is_about = |caller: &Caller, sql: &str| {

@@ -205,6 +205,7 @@ impl TableReader for PlanReads<'_> {
         let mut quality = query.quality(
             read.evidence.iter().filter(is_own),
             &thread.catalog,
+            &thread.reader.deletions,
             thread.modes,
             thread.reader.clock.now_ms(),
         );

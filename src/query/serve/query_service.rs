@@ -219,6 +219,7 @@ impl QueryService {
             cold: deps.cold,
             owners: deps.owners,
             blocks: LocalBlocks::new(&settings),
+            deletions: Default::default(),
             rows: RowsCache::new(settings.rows_memory.bytes()),
             single_flight: SingleFlight::default(),
             cache_failed: AtomicBool::new(false),
@@ -425,7 +426,7 @@ impl QueryService {
         };
         let read = instant();
         let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
-        let mut quality = query.quality(evidence(), catalog, self.modes(), self.now_ms());
+        let mut quality = query.quality(evidence(), catalog, &self.reader.deletions, self.modes(), self.now_ms());
         if let Some(key) = self.comparer.choose(&reads) {
             self.comparer.start(key);
         }

@@ -195,7 +195,7 @@ impl SharedScan {
         };
         let reads = self.plan.reads_of(&query).into_iter().map(own_part).collect::<Result<Vec<_>, QueryError>>()?;
         let evidence = reads.iter().map(|read| &read.evidence);
-        let mut quality = query.quality(evidence, catalog, self.modes, reader.clock.now_ms());
+        let mut quality = query.quality(evidence, catalog, &reader.deletions, self.modes, reader.clock.now_ms());
         if reader.clock.is_disputed() {
             quality.add_doubt(DoubtCode::ClockDisputed, "this node", NamedData::Nothing);
         }

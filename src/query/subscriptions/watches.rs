@@ -211,7 +211,7 @@ fn has_same_gaps(one: &Record, (other, more): (&Record, &[Doubt]), matters: impl
     let shown = |gap: &Doubt| Doubt { positions: None, ..gap.clone() };
     let theirs = other.missing.iter().chain(more).filter(|gap| matters(gap)).map(shown);
     (one.missing_more, &one.unavailable, one.zone_rules) == (other.missing_more, &other.unavailable, other.zone_rules)
-        && one.row_choices == other.row_choices
+        && (&one.row_choices, one.deleted_keys) == (&other.row_choices, other.deleted_keys)
         && one.missing.iter().filter(|gap| matters(gap)).map(shown).eq(theirs)
 }
 

@@ -31,6 +31,7 @@ pub struct QualityStatement {
     pub omitted: Vec<OmittedTable>,
     pub zone_rules: Option<u64>,
     pub row_choices: RowChoices,
+    pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
     pub cluster_version: ClusterVersion,
 }
@@ -61,6 +62,7 @@ impl QualityStatement {
             zone_rules,
             row_choices,
             commits,
+            deleted_keys: self.deleted_keys,
             is_rolled_back: false,
             cluster_version,
         }
@@ -75,6 +77,7 @@ impl QualityStatement {
             || self.omitted != record.omitted
             || self.zone_rules != record.zone_rules
             || self.row_choices != record.row_choices
+            || self.deleted_keys != record.deleted_keys
     }
 
     /// Why answers over the partition are not exact: the worst reason, and how many more there are. `None`: they are exact.

@@ -314,6 +314,10 @@ impl Partition {
                 true => row_choice::of_tables(self.catalog.tables()),
                 false => RowChoices::new(),
             },
+            deleted_keys: match self.state.cluster_version.has_sections() {
+                true => self.state.fold.removals.keys().len() as u32,
+                false => 0,
+            },
             commits: self.state.undo.shown().collect(),
             cluster_version: self.state.cluster_version,
         }

@@ -1,6 +1,6 @@
 //! Keeps this node's counts of dashboards over the last days, in its data folder.
 //!
-//! Invariant: nothing depends on the file. A crash loses the last minute, and a damaged file the node's past.
+//! Invariant: nothing depends on the file. A crash loses the last seconds, and a damaged file the node's past.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 const FILE: &str = "availability.json";
-const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct AvailabilityLog {
     file: PathBuf,

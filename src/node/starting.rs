@@ -207,10 +207,8 @@ impl StartingNode {
         let store = RemoteStore::new(find_store, config.tiers.remote.clone(), config.net.body);
         let tiers = Tiers::open(&store, data.path(), deps, &identity.roles).await?;
         let cold_copies = ColdCopies::open(&tiers, data.path(), &config, &router)?;
-        let captures = match identity.has(Role::Capture) {
-            true => Some(wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics))?),
-            false => None,
-        };
+        let captures = || wiring::captures(&config, &catalog, (&secrets, data.path()), &tiers, (&clock, &metrics));
+        let captures = identity.has(Role::Capture).then(captures).transpose()?;
         let wanted = WantedRoles {
             gate: identity.has(Role::Gate),
             slave: identity.has(Role::Slave),

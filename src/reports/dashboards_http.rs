@@ -29,7 +29,7 @@ use crate::owners_http::{
 use crate::request::RequestScope;
 use crate::run_service::ReportRun;
 use crate::tile::ScopedTile;
-use crate::{availability_service, definitions_service, filter};
+use crate::{availability_http, definitions_service, filter};
 
 const OWN: [&str; 6] = ["grain", "currency", "tile", "order", "offset", "progressive"];
 
@@ -217,7 +217,7 @@ impl AskedDashboard {
     async fn answer(self, previews: Option<mpsc::Sender<Preview>>, is_awaited: bool) -> Result<LiveAnswer, Problem> {
         let dashboard = Box::pin(self.by_owner_or_here(previews));
         match is_awaited {
-            true => availability_service::counted(self.service.metrics(), dashboard).await,
+            true => availability_http::counted(self.service.metrics(), dashboard).await,
             false => Ok(dashboard.await?.answer),
         }
     }

@@ -9,7 +9,7 @@
 //! without the name of any table, tier or node.
 
 mod asking_http;
-mod availability_service;
+mod availability_http;
 mod built_requests;
 mod causes;
 mod causes_search;

@@ -46,7 +46,7 @@ struct KeptTable {
 }
 
 #[derive(Default)]
-pub struct LastRows(BTreeMap<PartitionId, BTreeMap<Arc<str>, KeptTable>>);
+pub struct RememberedRows(BTreeMap<PartitionId, BTreeMap<Arc<str>, KeptTable>>);
 
 /// What decides whether remembered rows still count.
 pub struct RowsContext<'a> {
@@ -65,7 +65,7 @@ impl RowsContext<'_> {
     }
 }
 
-impl LastRows {
+impl RememberedRows {
     fn waiting(&self, partition: PartitionId) -> impl Iterator<Item = &EncodedRows> {
         self.0.get(&partition).into_iter().flat_map(BTreeMap::values).flat_map(|kept| &kept.archived.waiting)
     }
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn a_standby_gets_only_new_rows_and_gives_all_until_they_are_old_or_a_key_is_deleted() {
-        let table = "name = 'orders'\npartition_by = 'shop'\ntime = 'at'\ncolumns = { shop = 'int', at = 'timestamp' }";
+        let table = "name = 'orders'\nkey = []\npartition_by = 'shop'\ntime = 'at'\ncolumns = { shop = 'int', at = 'timestamp' }";
         let catalog = Catalog::new(&[toml::from_str(table).unwrap()], &[], Calendar::utc()).unwrap();
-        let (now, mut last) = (holdfast_runtime::clock::instant(), LastRows::default());
+        let (now, mut last) = (holdfast_runtime::clock::instant(), RememberedRows::default());
         let context = RowsContext { now, catalog: &catalog, deleted_keys: &BTreeSet::new(), partitions: 1 };
         let table = &catalog.tables()[0].name;
         // Equal batches are different sales.

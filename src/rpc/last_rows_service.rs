@@ -1,4 +1,4 @@
-//! Keeps `LastRows` current on a standby, and reads them for queries while a partition moves to its next owner.
+//! Keeps `RememberedRows` current on a standby, and reads them for queries while a partition moves to its next owner.
 //!
 //! Invariant: nothing is asked before cluster version 6. A query waits for one deadline at most.
 
@@ -24,7 +24,7 @@ use holdfast_tiers::{OwnerReads, TierError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::last_rows::{LastRows, RowsContext, RowsUpdate};
+use super::last_rows::{RememberedRows, RowsContext, RowsUpdate};
 use super::message::ReadMoment;
 use super::state_service::{ClusterStates, LocalStates, unavailable};
 
@@ -84,11 +84,11 @@ pub struct StandbyRowsParts {
 #[derive(Default)]
 pub struct StandbyRows {
     parts: OnceLock<StandbyRowsParts>,
-    last: Mutex<LastRows>,
+    last: Mutex<RememberedRows>,
 }
 
 impl StandbyRows {
-    fn with<T>(&self, work: impl FnOnce(&mut LastRows, &RowsContext<'_>) -> T) -> Option<T> {
+    fn with<T>(&self, work: impl FnOnce(&mut RememberedRows, &RowsContext<'_>) -> T) -> Option<T> {
         let StandbyRowsParts { catalog, directories, partitions, .. } = self.parts.get()?;
         let (catalog, directory) = (catalog.now(), directories.borrow().clone());
         let deleted_keys = &directory.deleted_keys;
@@ -106,7 +106,7 @@ impl StandbyRows {
         let parts = self.parts.get_or_init(|| parts);
         loop {
             sleep(PAUSE).await;
-            self.with(LastRows::forget_outdated);
+            self.with(RememberedRows::forget_outdated);
             let directory = router.directories.borrow().clone();
             for (task, assignment) in directory.tasks.iter().filter(|_| directory.cluster_version.has_sections()) {
                 if let Task::Compute(partition) = task

@@ -4,14 +4,17 @@
 
 use bytes::Bytes;
 
+use super::TIER;
 use super::file_store::{FileStore, ListedFile};
-use super::parquet_objects::unavailable;
-use crate::TierFuture;
+use crate::{TierError, TierFuture};
 
 pub struct NoStore;
 
 fn refused<'a, T: Send + 'a>() -> TierFuture<'a, T> {
-    Box::pin(std::future::ready(Err(unavailable("this node has no copy of it"))))
+    Box::pin(std::future::ready(Err(TierError::Unavailable {
+        tier: TIER,
+        reason: "this node has no copy of it".into(),
+    })))
 }
 
 impl FileStore for NoStore {

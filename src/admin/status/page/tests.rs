@@ -96,7 +96,7 @@ fn only_a_node_that_answers_queries_leads_to_the_pages_with_numbers() {
     for (role, leads) in [("query", true), ("gate", false)] {
         view.nodes[0].roles = vec![role.into()];
         let page = page(&view, "1", None).into_string();
-        assert_eq!(["href=\"/explore\"", "href=\"/dashboard\""].map(|link| page.contains(link)), [leads; 2], "{role}");
+        assert_eq!(["href=\"explore\"", "href=\"dashboard\""].map(|link| page.contains(link)), [leads; 2], "{role}");
     }
 }
 

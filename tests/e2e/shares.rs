@@ -44,6 +44,11 @@ fn send(sandbox: &Sandbox, sql: &str, missing: usize) -> TcpStream {
     stream
 }
 
+fn is_answered(stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).expect("a socket");
+    !stream.peek(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+}
+
 fn status(stream: &mut TcpStream) -> String {
     let mut start = [0; 12];
     stream.read_exact(&mut start).expect("an answer");
@@ -95,8 +100,12 @@ fn who_leaves_answers_unread_or_requests_unfinished_is_refused_and_others_are_no
     });
     assert_eq!(statuses, ["200", "200", "503"]);
     let long = " ".repeat(1 << 20);
-    let _unfinished = [(); 7].map(|()| send(&sandbox, &long, 1));
+    let mut unfinished = Vec::from([(); 7].map(|()| send(&sandbox, &long, 1)));
     crate::mysql::eventually("a refusal", || {
+        // One that is still being read may be refused in place of the request below.
+        for stream in unfinished.iter_mut().filter(|stream| is_answered(stream)) {
+            *stream = send(&sandbox, &long, 1);
+        }
         (ask(&running, &token(1), &json!({ "sql": long.clone() + &long[..1 << 18] })).status == 429).then_some(())
     });
     assert_others_are_served(&running);

@@ -158,7 +158,7 @@ fn a_monitor_sees_the_state_and_nothing_else() {
     let page = |token| lines(&sandbox, token, "/").collect::<String>();
     let whole = page(ADMIN);
     let monitors = page(MONITOR);
-    for part in ["id=\"ask\"", "id=\"alerts\"", "href=\"/explore\"", "href=\"/dashboard\"", "href=\"/docs/\""] {
+    for part in ["id=\"ask\"", "id=\"alerts\"", "href=\"explore\"", "href=\"dashboard\"", "href=\"docs/\""] {
         assert!(whole.contains(part) && !monitors.contains(part), "{part}");
     }
     assert!(monitors.contains("id=\"headline\""), "{monitors}");

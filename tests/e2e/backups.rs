@@ -495,7 +495,8 @@ fn a_copy_needs_its_own_name_and_slot_and_has_none_of_the_backups_webhooks() {
     let alert =
         "[[alert]]\nname = 'sold'\nquery = 'select merchant_id from sales_day where orders < 0'\ninterval = '1h'\n";
     let sandbox = Sandbox::new(&format!("{CONFIG}{alert}webhook = 'http://127.0.0.1:9/sellers'"));
-    let running = with_history(&sandbox, 2);
+    let running = sandbox.start();
+    send(&running.client, 0..2);
     succeeds(&sandbox, "backup safe");
     lose_data(&sandbox, running);
     let restore = "restore safe --config holdfast.toml --copy --data data";

@@ -68,6 +68,10 @@ impl Closing {
         }
     }
 
+    pub fn waits_for(&self, sink: SinkName) -> bool {
+        self.hurried[sink as usize]
+    }
+
     /// A caller may be told that a change is visible. Cold gets it before anything is skipped, or answers could fall back to cold without it.
     pub fn on_awaited(&mut self) {
         self.rewritten_rows = 0;

@@ -44,6 +44,10 @@ impl Partition {
         let owner = OwnerState { state: &self.state, blocks, is_withheld: self.loss.is_some() };
         let sink = &mut self.sinks[name as usize];
         sink.on_sink_head(now_ms, result, owner);
+        // A takeover sets a pause, and counting may wait for the emission that has failed.
+        if self.closing.waits_for(name) {
+            sink.skip_pause();
+        }
         if let Some(found) = sink.fenced_by() {
             self.phase.fence(found.to_string());
         }

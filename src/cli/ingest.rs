@@ -180,14 +180,15 @@ impl Ingest {
         // Without a key, rows in other requests would count again.
         let can_repeat = changed_ns.is_some() && table.upsert_fingerprint.is_some() && self.batch_bytes.is_none();
         may_shrink.set(sender.is_too_large.get() && can_repeat);
-        self.report(&sender, &table, (totals, failure), &rejected, seconds).await
+        self.report(&sender, &table, totals, failure, &rejected, seconds).await
     }
 
     async fn report(
         &self,
         sender: &Sender<'_>,
         table: &Table,
-        (mut totals, failure): (Totals, Option<CommandFailure>),
+        mut totals: Totals,
+        failure: Option<CommandFailure>,
         rejected: &AtomicU64,
         seconds: f64,
     ) -> Outcome {

@@ -164,7 +164,9 @@ impl Roles {
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
         let states = local_states(&local, config);
         let idle = Arc::<IdlePartitions>::default();
-        let (resting, cache, directories) = (idle.clone(), tiers.cache.clone(), router.directories.clone());
+        let resting = idle.clone();
+        let cache = tiers.cache.clone();
+        let directories = router.directories.clone();
         let owners = local_owners(&local, config, move |message| resting.renew(&*cache, &directories, message));
         let kv_routes = KvRoutes {
             kv: tiers.kv.clone(),

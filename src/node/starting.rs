@@ -495,7 +495,8 @@ impl StartingNode {
             Box::pin(async move { cluster.view().await }) as futures::future::BoxFuture<'static, _>
         });
         let hub = Hub::new(view.clone(), readiness.clone(), config.http.event_streams);
-        let (judged, cut_off) = (member.clone(), self.cut_off.clone());
+        let judged = member.clone();
+        let cut_off = self.cut_off.clone();
         let admin = AdminState {
             trouble: Arc::new(move || judged.trouble().or_else(|| cut_off.trouble())),
             readiness: readiness.clone(),

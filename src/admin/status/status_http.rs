@@ -27,7 +27,7 @@ use crate::readiness::Readiness;
 #[derive(Clone)]
 pub struct AdminState {
     pub readiness: Readiness,
-    /// Why clients should use other nodes, as the masters last said.
+    /// Why clients should use other nodes: the masters have said so, or this node is cut off from them.
     pub trouble: Arc<dyn Fn() -> Option<String> + Send + Sync>,
     pub metrics: Metrics,
     pub view: ViewSource,

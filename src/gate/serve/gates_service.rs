@@ -84,7 +84,8 @@ impl PartitionTask for GateTask {
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, _thread: usize) -> GateActor {
         let GatesParts { mq, kv, owners, receipts, settings, clock, metrics, .. } = self.parts.clone();
-        let (shedding, idle) = (self.shedding.clone(), self.idle.clone());
+        let shedding = self.shedding.clone();
+        let idle = self.idle.clone();
         GateActor::new(GateParts {
             partition,
             epoch,

@@ -138,7 +138,9 @@ mod tests {
 
     #[actix::test]
     async fn i1_only_a_resting_gate_with_a_checked_head_and_nothing_in_mq_is_spoken_for() {
-        let (mq, owner, wakes) = (Arc::new(MemoryMq::new(1)), Arc::new(Owner::default()), Arc::default());
+        let mq = Arc::new(MemoryMq::new(1));
+        let owner = Arc::new(Owner::default());
+        let wakes = Arc::default();
         let gate = Gate(Arc::clone(&wakes)).start();
         let probes = SharedProbes { gates: Weak::new(), mq: mq.clone(), owners: owner.clone(), clock: Clock::System };
         let probe = |at_ms, rest| {

@@ -1,6 +1,7 @@
 //! Runs one tier's breaker: records how calls end, probes the tier, and wakes callers when its condition changes.
 //!
-//! Invariant: no call waits for a tier that is refused; there is one probe at a time, and no call waits for it.
+//! Invariant: no call waits for a tier that is refused, except a publication for the next store. There is one probe at a time, and no
+//! call waits for it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};

@@ -325,8 +325,7 @@ impl Sender<'_> {
             tokio::select! {
                 cut = cuts.recv(), if room && !is_paced => match cut {
                     Some(Ok(LoadRequest { cut, is_suspect })) => {
-                        // If a proxy refuses the first for its size, no other is counted, and all may be cut in another way.
-                        is_held = is_suspect || cut.index == 0 && cut.body.len() > PROXY_BYTES;
+                        is_held = is_suspect || goes_alone(&cut);
                         let as_of = self.as_of.parameters(&cut, self.began_ms);
                         under_way.push(self.send(cut, as_of));
                     }
@@ -424,9 +423,9 @@ impl Sender<'_> {
         let mut failure = refusal(status, problem);
         if status == StatusCode::PAYLOAD_TOO_LARGE && problem.code.is_empty() {
             self.is_too_large.set(true);
-            failure.message = match cut.index {
-                0 => "a proxy refuses requests of this size. Raise its limit, or use --batch-bytes 900KiB",
-                _ => "a proxy refuses requests of this size. Raise its limit, and run the same command again",
+            failure.message = match goes_alone(cut) {
+                true => "a proxy refuses requests of this size. Raise its limit, or use --batch-bytes 900KiB",
+                false => "a proxy refuses requests of this size. Raise its limit, and run the same command again",
             }
             .into();
         }
@@ -447,6 +446,11 @@ impl Sender<'_> {
         }
         failure
     }
+}
+
+/// If a proxy refuses such a first request for its size, no other is counted, and all may be cut in another way.
+fn goes_alone(cut: &Cut) -> bool {
+    cut.index == 0 && cut.body.len() > PROXY_BYTES
 }
 
 /// Whether the same request may succeed later.

@@ -42,7 +42,7 @@ class Cluster(Server):
 def age(options: argparse.Namespace, folder: Path, ports: tuple[int, int]) -> None:
     with Cluster(options.binary, folder / "age", bucket.Proxy(ports), load.definitions()) as cluster:
         cluster.start_nodes()
-        running = load.Load(cluster.addresses, None)
+        running = load.Load([Client(it, load.TIMEOUT) for it in cluster.addresses], None)
         time.sleep(5)
         for _ in range(options.runs):
             ages, end = [], time.time() + 20
@@ -84,7 +84,9 @@ def cost(options: argparse.Namespace, folder: Path, ports: tuple[int, int]) -> N
             source, tables = load.Source(ports[1], name), load.definitions("" if name == "idle" else proxy.source, name)
             cluster = ending.enter_context(Cluster(options.binary, folder / name, proxy, tables))
             cluster.start_nodes()
-            running = load.Load(cluster.addresses, source if name == "busy" else None)
+            running = load.Load(
+                [Client(it, load.TIMEOUT) for it in cluster.addresses], source if name == "busy" else None
+            )
             # The others have had some rows.
             time.sleep(2)
             running.is_writing = name == "busy"

@@ -1,7 +1,12 @@
-"""Breaks one of three machines after the other, under pushed and captured load, and compares answers with a model.
+"""Breaks one of three machines after the other while sellers look at their dashboards, and compares with a model.
 
-Each machine is a network namespace with one node. Nobody operates the cluster: machines only come back. It fails if an
-exact answer is wrong, a row is lost, or the cluster does not recover. Needs root, iproute2 and libfaketime.
+The cluster has a captured marketplace with a year of history, pushed rows, subscriptions, an alert and consistent
+queries. Each machine is a network namespace with a disk and one node. Nobody repairs the cluster: machines only
+come back. Needs root, iproute2, loop devices and libfaketime.
+
+It fails if an exact answer or an alert is wrong, a row is lost, a planned change fails a request, or the cluster does
+not recover. From 50,000 dashboards on it also fails if a goal is missed: 99.99 % are whole within 2 s, with one retry
+on another node, and answers are fresh again within 5 s (median) and 10 s (slowest).
 """
 
 import argparse
@@ -20,14 +25,19 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.checks.harness import RELEASE_BINARY, SERVICES, FailureError, Json, wait
-from tests.checks.machines import bucket, large, load
-from tests.checks.machines.machine import BUCKET_HOST, HOSTS, NUMBERS, SOURCE_HOST, Machine, become_router, ip
+from tests.checks.harness import RELEASE_BINARY, SERVICES, FailureError, wait
+from tests.checks.machines import bucket, load
+from tests.checks.machines.cluster import PATIENCE, Cluster, client
+from tests.checks.machines.machine import BUCKET_HOST, HOSTS, NUMBERS, SOURCE_HOST, SPARE, Machine, become_router, ip
+from tests.checks.machines.marketplace import Marketplace
+from tests.checks.machines.sellers import WHOLE_SECONDS, Sellers
+from tests.checks.machines.webhook import Webhook
 
 FAULT_SECONDS = 10
-PATIENCE = 90
-# Delays of each request, in seconds. No goal for recovery applies to these.
-BUCKET_FAULTS = {"bucket-slow": 0.5, "bucket-away": 1e9}
+# Fewer dashboards cannot show the goals.
+FULL_RUN = 50_000
+MISSED_SHARE = 0.0001
+FRESH_MEDIAN, FRESH_WORST = 5, 10
 
 
 def others(machine: Machine) -> list[str]:
@@ -55,112 +65,102 @@ FAULTS: dict[str, Callable[[Machine], None]] = {
     "no-bucket": lambda it: it.drop_to(BUCKET_HOST),
     "clock-jumps": lambda it: it.set_clock(random.choice(["+5m", "-5m", "+10", "-10"])),
     "clock-at-boot": boot_with_wrong_clock,
+    "full-disk": lambda it: it.disk.fill(),
+    "slow-disk": lambda it: it.disk.slow_down(),
+}
+# Delays of each request, in seconds. The time until answers are fresh counts from the fault's end.
+BUCKET_FAULTS = {"bucket-slow": 0.5, "bucket-slower": 2.3, "bucket-away": 1e9}
+PLANNED_CHANGES: dict[str, Callable[[Cluster], None]] = {
+    "restart": Cluster.restart,
+    "new-node": Cluster.add_and_remove_node,
+    "new-definitions": Cluster.change_definitions,
 }
 
 
 class Run:
     def __init__(self, options: argparse.Namespace, folder: Path, ending: ExitStack) -> None:
-        self.options, self.config, self.is_running = options, folder / "cluster.toml", False
+        self.options = options
         ports = ending.enter_context(bucket.services(folder / "services"))
         self.proxy, source = bucket.Proxy(ports, (BUCKET_HOST, SOURCE_HOST)), load.Source(ports[1])
-        tiers = large.TIERS if options.large else '[tiers.mq]\nkind = "s3"\n'
-        self.config.write_text(f"""[cluster]
-partitions = {options.partitions}
-masters = {[f"{host}:7071" for host in HOSTS]}
-secret = "the secret of these three machines"
-{tiers}{self.proxy.cold("shop")}{load.definitions(self.proxy.source)}""")
-        subprocess.run(
-            [options.binary, "config", "check", "--config", self.config], check=True, stdout=subprocess.DEVNULL
-        )
-        self.machines = [Machine(number, options.namespaces, folder, self.boot) for number in NUMBERS]
-        for machine in self.machines:
-            ending.callback(machine.kill)
-            machine.start()
-        wait("the services", self.service_trouble, PATIENCE, 1)
-        self.is_running = True
-        for machine in self.machines:
-            self.start_node(machine)
-        self.load = load.Load([f"{host}:7070" for host in HOSTS], source)
-        ending.callback(self.load.stop)
+        self.marketplace, self.webhook = Marketplace(ports[1], options.items), Webhook(SOURCE_HOST)
+        self.cluster = Cluster(options, folder, self.proxy, self.webhook.url)
+        self.cluster.start(ending)
+        self.cluster.wait_counted("select sum(cents) from sold_day")
+        self.load = load.Load(self.cluster.balancer.backends, source)
+        self.sellers = Sellers(self.cluster.balancer, self.marketplace)
+        for end in (self.load.stop, self.sellers.is_over.set, self.marketplace.close):
+            ending.callback(end)
+        self.marketplace.writer.start()
         self.load.start_asking()
+        # By kind: the longest time without rows or fresh answers, in each fault.
+        self.gaps: dict[str, list[float]] = {kind: [] for kind in options.faults}
         if options.keep:
             threading.Thread(target=self.record_outages, args=(folder / "outages.jsonl",), daemon=True).start()
 
     def record_outages(self, path: Path) -> None:
         """Logs do not say who had which task, or why an answer was not fresh."""
         with path.open("w", buffering=1) as log:
-            for node in itertools.cycle(self.load.nodes):
+            for machine in itertools.cycle(self.cluster.machines):
                 time.sleep(0.5)
                 if trouble := self.load.trouble(time.time() - 4):
                     seen = {"at": time.strftime("%T"), "trouble": trouble, "qualities": dict(self.load.qualities)}
-                    print(json.dumps(seen | {"view": load.get(node, "/api/v1/cluster")}), file=log)
-
-    def boot(self, machine: Machine) -> None:
-        if self.options.large:
-            large.start(machine)
-        if self.is_running:
-            self.start_node(machine)
-
-    def start_node(self, machine: Machine) -> None:
-        roles = "master,capture,gate,slave,query" if self.options.large else "all"
-        flags = ["--name", machine.name, "--listen", f"{machine.host}:7071", "--http", f"{machine.host}:7070"]
-        node = [self.options.binary.resolve(), "node", "--role", roles, "--config", self.config, *flags]
-        machine.spawn("node", *machine.with_own_clock(), *node)
-
-    def service_trouble(self) -> str | None:
-        return large.trouble(self.machines) if self.options.large else None
-
-    def view(self) -> Json:
-        return load.get(self.load.nodes[0], "/api/v1/cluster")
-
-    def trouble(self) -> str | None:
-        view = self.view()
-        if not view.get("redundancy", {}).get("survives"):
-            return f"{view.get('redundancy', view)} {view.get('complaints')}"
-        if waiting := [it for it in view["tasks"] if it["state"] != "running"]:
-            return str(waiting[0])
-        return self.load.trouble(time.time() - 1) or self.service_trouble()
+                    print(json.dumps(seen | {"view": load.get(client(machine), "/api/v1/cluster")}), file=log)
 
     def settle(self) -> None:
+        def trouble() -> str | None:
+            return self.cluster.trouble() or self.load.trouble(time.time() - 1)
+
         # Tasks move back, which may interrupt the service, too.
         for _ in range(2):
             time.sleep(2)
-            wait("a cluster that survives the next loss", self.trouble, PATIENCE, 0.5)
+            wait("a cluster that survives the next loss", trouble, PATIENCE, 0.5)
 
-    def one_fault(self, kind: str) -> tuple[float, float]:
-        """The longest times without rows and without answers, until all is well again."""
-        time.sleep(self.options.pause)
-        view = self.view()
+    def break_machine(self, kind: str) -> str:
+        """Gives the machine's name and jobs."""
+        view = self.cluster.view()
         stores = [it["owner"] for it in view["tasks"] if it["kind"] == "store" and self.options.store]
-        machine = random.choice([it for it in self.machines if it.name in stores] or self.machines)
+        machine = random.choice([it for it in self.cluster.machines if it.name in stores] or self.cluster.machines)
         jobs = [
             it["kind"] for it in view["tasks"] if it["owner"] == machine.name and it["kind"] in ("store", "capture")
         ]
         jobs += ["master"] * (view["active_master"] == machine.name)
-        whom = "" if kind in BUCKET_FAULTS else f"{machine.name} {' '.join(jobs)}"
-        print(f"{time.strftime('%T')} {kind:15} {whom:24}", end="", flush=True)
-        began = time.time()
-        if kind in BUCKET_FAULTS:
-            self.proxy.delay.value = BUCKET_FAULTS[kind]
-            time.sleep(FAULT_SECONDS)
+        FAULTS[kind](machine)
+        self.marketplace.add_newcomer()
+        time.sleep(FAULT_SECONDS)
+        wait("service without that machine", lambda: self.load.trouble(time.time() - 1), PATIENCE, 0.2)
+        machine.mend()
+        return " ".join([machine.name, *jobs])
+
+    def one_fault(self, kind: str) -> None:
+        time.sleep(self.options.pause)
+        print(f"{time.strftime('%T')} {kind:16}", end="", flush=True)
+        began, missed, whom = time.time(), len(self.sellers.missed), ""
+        if kind in PLANNED_CHANGES:
+            with self.cluster.balancer.planned(kind):
+                PLANNED_CHANGES[kind](self.cluster)
+                self.settle()
         else:
-            FAULTS[kind](machine)
-            time.sleep(FAULT_SECONDS)
-            wait("service without that machine", lambda: self.load.trouble(time.time() - 1), PATIENCE, 0.2)
-        self.proxy.delay.value = bucket.USUAL_DELAY
-        machine.set_clock("+0")
-        machine.plug_in()
-        machine.send_signal(signal.SIGCONT)
-        machine.start()
-        self.settle()
+            if kind in BUCKET_FAULTS:
+                self.proxy.delay.value = BUCKET_FAULTS[kind]
+                time.sleep(FAULT_SECONDS)
+                self.proxy.delay.value, began = bucket.USUAL_DELAY, time.time()
+            else:
+                whom = self.break_machine(kind)
+            self.settle()
         rows, answers = self.load.gaps(began)
-        print(f"no rows {rows:4.1f} s, no fresh answers {answers:4.1f} s", flush=True)
-        return rows, answers
+        self.gaps[kind].append(max(rows, answers))
+        print(f"{whom:24} no rows {rows:4.1f} s, no fresh answers {answers:4.1f} s", flush=True)
+        for miss in self.sellers.missed[missed:][:10]:
+            print(f"    missed: {miss}", flush=True)
 
     def check_totals(self) -> None:
         """An answer from after the last acknowledgement can have only one value."""
         self.load.stop()
+        self.marketplace.close()
         wait("the last rows", lambda: "no answer" if any(it.is_alive() for it in self.load.writers) else None, PATIENCE)
+        wait("the subscriptions", self.sellers.outdated_subscription, PATIENCE)
+        self.sellers.is_over.set()
+        wait("the alert", lambda: self.webhook.untold(self.marketplace.newcomers), PATIENCE)
         ended = time.time()
         for node in self.load.nodes:
             node.patience = PATIENCE
@@ -170,32 +170,62 @@ secret = "the secret of these three machines"
 
         def trouble() -> str | None:
             is_late = any(self.load.compare(node, table, of_rows=rows) <= ended for node, table, rows in asked)
-            return str(self.load.qualities) if is_late else None
+            return str(self.load.qualities) if is_late else self.uncounted_sales()
 
         wait("the final answers", trouble, PATIENCE)
 
+    def uncounted_sales(self) -> str | None:
+        for sales in ("sold_day", "items where status = 'paid'"):
+            sql = f"select merchant, sum(cents) from {sales} group by merchant"
+            answer = load.get(self.load.nodes[0], "/api/v1/query", {"sql": sql, "require": "exact"})
+            found = {seller: int(cents) for seller, cents in answer.get("rows", [])}
+            for seller in self.marketplace.changes:
+                if [found.get(seller, 0)] != self.marketplace.states(seller, "", "9", time.time()):
+                    return f"{sql}: seller {seller} has {found.get(seller)}; {answer.get('quality', answer)}"
+        return None
+
     def run(self) -> None:
         self.settle()
-        end, kinds = time.time() + 60 * self.options.minutes, self.options.faults
-        gaps: list[tuple[str, tuple[float, float]]] = []
-        while time.time() < end and not self.load.wrong:
-            if len(gaps) % len(kinds) == 0:
-                random.shuffle(kinds)
-            kind = kinds[len(gaps) % len(kinds)]
-            gaps.append((kind, self.one_fault(kind)))
+        self.sellers.start()
+        end, kinds = time.time() + 60 * self.options.minutes, list[str]()
+        while time.time() < end and not self.load.wrong and not self.sellers.wrong:
+            kinds = kinds or random.sample(self.options.faults, len(self.options.faults))
+            self.one_fault(kinds.pop())
         self.check_totals()
+
+    def report(self) -> list[str]:
+        """Prints the figures, and gives the failures."""
+        sellers, counts, newcomers = self.sellers, self.sellers.counts, self.marketplace.newcomers
+        wrong = self.load.wrong + sellers.wrong + self.webhook.wrong(newcomers)
+        failed = self.cluster.balancer.failed_in_planned_changes
         changes = sum(len(it.acknowledged) for it in self.load.histories.values()) * len(load.MERCHANTS)
-        print(f"{changes:,} changes; {self.load.compared:,} exact answers, {len(self.load.wrong)} wrong")
-        if times := [max(gap) for kind, gap in gaps if kind in FAULTS]:
-            median, worst = statistics.median(times), max(times)
-            print(f"{len(times)} faults of machines: back after {median:.1f} s, at worst {worst:.1f} s")
+        changes += sum(map(len, self.marketplace.changes.values()))
+        print(f"{changes:,} changes; {len(wrong)} wrong among {self.load.compared:,} exact answers, the dashboards,")
+        print(f"  {counts['events']:,} events, {counts['consistent']:,} consistent answers and {len(newcomers)} alerts")
+        asked, missed = max(1, len(sellers.seconds)), len(sellers.missed)
+        print(f"{asked:,} dashboards: {100 - 100 * missed / asked:.3f} % whole within {WHOLE_SECONDS:.0f} s,", end=" ")
+        print(f"{missed} not; {100 * counts['exact'] / asked:.2f} % exact; {counts['retried']:,} after a retry")
+        planned = sum(len(gaps) for kind, gaps in self.gaps.items() if kind in PLANNED_CHANGES)
+        print(f"{planned} planned changes: {len(failed)} requests failed")
+        of_machines = [gap for kind, gaps in self.gaps.items() if kind in FAULTS for gap in gaps]
+        all_gaps = [gap for gaps in self.gaps.values() for gap in gaps]
+        median, worst = statistics.median(of_machines or [0]), max(all_gaps, default=0)
+        print(f"{len(all_gaps) - planned} faults, {len(of_machines)} of machines:", end=" ")
+        print(f"fresh again after {median:.1f} s, at worst {worst:.1f} s")
+        if delays := list(self.webhook.delays(newcomers).values()):
+            print(f"an alert at a fault's start: after {statistics.median(delays):.1f} s, at worst {max(delays):.1f} s")
+        goals = {
+            "too many dashboards were not whole in time": missed <= asked * MISSED_SHARE,
+            "answers were fresh again too late": median <= FRESH_MEDIAN and worst <= FRESH_WORST,
+        }
+        return wrong[:10] + failed[:10] + [goal for goal, is_met in goals.items() if asked >= FULL_RUN and not is_met]
 
 
 def in_namespaces() -> int:
     """Runs the script again as the router. Nothing that it starts can reach another network."""
     prefix = f"holdfast-{os.getpid()}"
     with ExitStack() as ending:
-        for number in (0, *NUMBERS):
+        for number in (0, *NUMBERS, SPARE):
             ip(f"netns add {prefix}-{number}")
             ending.callback(ip, f"netns delete {prefix}-{number}")
         # Ctrl-C reaches the router, too, which needs time to end its servers.
@@ -206,15 +236,16 @@ def in_namespaces() -> int:
 
 
 def main() -> None:
-    parser, kinds = argparse.ArgumentParser(description=__doc__), [*FAULTS, *BUCKET_FAULTS]
+    parser, kinds = argparse.ArgumentParser(description=__doc__), [*FAULTS, *BUCKET_FAULTS, *PLANNED_CHANGES]
     parser.add_argument("binary", nargs="?", type=Path, default=RELEASE_BINARY)
     parser.add_argument("--minutes", type=float, default=60)
+    parser.add_argument("--items", type=int, default=1_000_000, help="of the marketplace's last year")
     parser.add_argument("--partitions", type=int, default=16)
     parser.add_argument("--large", action="store_true", help="each machine also has Kafka, Redis and MariaDB")
     parser.add_argument("--faults", nargs="+", choices=kinds, default=kinds)
     parser.add_argument("--store", action="store_true", help="always break the machine that is the store")
     parser.add_argument("--pause", type=float, default=0, help="seconds before each fault; more leave more to replay")
-    parser.add_argument("--keep", type=Path, help="a new folder, which keeps logs and data")
+    parser.add_argument("--keep", type=Path, help="a new folder, which keeps logs and disk images")
     parser.add_argument("--namespaces", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if os.geteuid() != 0 or not options.binary.is_file():
@@ -229,8 +260,9 @@ def main() -> None:
         try:
             run.run()
         except FailureError as error:
-            run.load.wrong.insert(0, f"\n{error}")
-        sys.exit("\n".join(run.load.wrong[:10]) or 0)
+            print(f"\n{error}")
+            sys.exit("\n".join([str(error), *run.report()]))
+        sys.exit("\n".join(run.report()) or 0)
 
 
 if __name__ == "__main__":

@@ -32,18 +32,18 @@ redis.sentinel = "{tier}"
 def start(machine: Machine) -> None:
     start_kafka(machine)
     start_redis(machine)
-    options = f"--no-defaults --datadir={machine.disk}/mysql --tmpdir={machine.disk} --user=root"
+    options = f"--no-defaults --datadir={machine.disk.path}/mysql --tmpdir={machine.disk.path} --user=root"
     server = f"mariadbd {options} --bind-address={machine.host} --socket=socket --skip-grant-tables --skip-name-resolve"
     machine.spawn("mariadb", "sh", "-c", f"test -d mysql || mariadb-install-db {options} && exec {server}")
 
 
 def start_kafka(machine: Machine) -> None:
-    (machine.disk / "kafka.properties").write_text(f"""process.roles=broker,controller
+    (machine.disk.path / "kafka.properties").write_text(f"""process.roles=broker,controller
 node.id={machine.number}
 controller.quorum.voters={",".join(f"{number}@{host}:9093" for number, host in zip(NUMBERS, HOSTS, strict=True))}
 controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://{machine.host}:9092,CONTROLLER://{machine.host}:9093
-log.dirs={machine.disk}/kafka
+log.dirs={machine.disk.path}/kafka
 log.cleaner.dedupe.buffer.size=2097152
 offsets.topic.num.partitions=1
 broker.heartbeat.interval.ms=500
@@ -78,8 +78,8 @@ def start_redis(machine: Machine) -> None:
 sentinel down-after-milliseconds {tier} 2000
 sentinel failover-timeout {tier} 4000
 """
-    (machine.disk / "sentinel.conf").write_text(monitored)
-    machine.spawn("sentinel", "redis-server", machine.disk / "sentinel.conf", "--sentinel", *listens)
+    (machine.disk.path / "sentinel.conf").write_text(monitored)
+    machine.spawn("sentinel", "redis-server", machine.disk.path / "sentinel.conf", "--sentinel", *listens)
 
 
 def trouble(machines: list[Machine]) -> str | None:

@@ -7,7 +7,7 @@ import random
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from tests.checks.harness import CSV, Client, Json, RequestError, document
@@ -26,7 +26,7 @@ UPSERTED, APPENDED, CAPTURED = "orders", "payments", "sales"
 Row = tuple[int, int, int, str]
 
 
-def definitions(source: str = "", database: str = "shop") -> str:
+def definitions(source: str = "", database: str = "shop", more_tables: Sequence[str] = ()) -> str:
     """Without the address of a source, nothing is captured."""
     text = f'[http]\ntokens = [{{ name = "all", token = "{TOKEN}", scopes = ["admin"] }}]\n'
     for table in (UPSERTED, APPENDED, CAPTURED):
@@ -47,7 +47,7 @@ name = "{database}"
 kind = "mysql"
 url = "mysql://holdfast@{source}"
 password = "holdfast"
-tables = ["{database}.{CAPTURED}"]
+tables = {[f"{database}.{table}" for table in (CAPTURED, *more_tables)]}
 """
     return text + (captured if source else "")
 
@@ -103,8 +103,8 @@ class History:
 
 
 class Load:
-    def __init__(self, addresses: list[str], source: Source | None) -> None:
-        self.nodes = [Client(address, TIMEOUT) for address in addresses]
+    def __init__(self, nodes: Sequence[Client], source: Source | None) -> None:
+        self.nodes = nodes
         writers: dict[str, Callable[[list[Row], str], None]] = {
             table: partial(self.push, table, list(self.nodes)) for table in (UPSERTED, APPENDED)
         } | ({CAPTURED: source.write} if source else {})
@@ -116,7 +116,7 @@ class Load:
         self.wrong: list[str] = []
         self.last_refusal = ""
         # Of each node's last answer over all merchants.
-        self.qualities = dict.fromkeys(addresses, "")
+        self.qualities = {node.address: "" for node in nodes}
         self.writers = [threading.Thread(target=self.write, args=it, daemon=True) for it in writers.items()]
         for writer in self.writers:
             writer.start()

@@ -1,14 +1,17 @@
 """A machine: a network namespace with a host name, a clock, a disk and processes. The script's namespace routes."""
 
-import shutil
+import signal
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
 from tests.checks import harness
+from tests.checks.machines.disk import Disk
 
 BUCKET_HOST, SOURCE_HOST = "10.77.0.1", "10.77.0.2"
 NUMBERS = (1, 2, 3)
+# The machine of a node that joins later.
+SPARE = 4
 HOSTS = [f"10.77.{number}.2" for number in NUMBERS]
 # Packets for it vanish without an error, as behind a pulled cable.
 NOBODY = "02:00:00:00:00:99"
@@ -19,6 +22,8 @@ def ip(words: str) -> None:
 
 
 def become_router() -> None:
+    # Otherwise the other machines' processes would keep a removed disk mounted. `ip netns exec` has made the mounts ours.
+    subprocess.run(["mount", "--make-rshared", "/"], check=True)
     ip("link set lo up")
     for host in (BUCKET_HOST, SOURCE_HOST):
         ip(f"address add {host}/32 dev lo")
@@ -28,8 +33,8 @@ def become_router() -> None:
 class Machine:
     def __init__(self, number: int, namespaces: str, folder: Path, boot: Callable[["Machine"], None]) -> None:
         self.number, self.name, self.boot = number, f"m{number}", boot
-        self.namespace, self.host, self.net = f"{namespaces}-{number}", HOSTS[number - 1], f"10.77.{number}"
-        self.folder, self.disk, self.clock = folder, folder / self.name, folder / f"{self.name}.clock"
+        self.namespace, self.host, self.net = f"{namespaces}-{number}", f"10.77.{number}.2", f"10.77.{number}"
+        self.folder, self.disk, self.clock = folder, Disk(folder / self.name), folder / f"{self.name}.clock"
         self.processes: list[harness.Process] = []
         self.lost_routes: list[str] = []
         ip(f"link add {self.name} type veth peer name eth0 netns {self.namespace}")
@@ -49,7 +54,7 @@ class Machine:
     def spawn(self, name: str, *command: str | Path) -> None:
         inside = ["ip", "netns", "exec", self.namespace, "unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"']
         log = self.folder / f"{self.name}-{name}.log"
-        self.processes.append(harness.spawn([*inside, self.name, *command], log, self.disk))
+        self.processes.append(harness.spawn([*inside, self.name, *command], log, self.disk.path))
 
     def with_own_clock(self) -> list[str]:
         """Goes before a command."""
@@ -71,7 +76,7 @@ class Machine:
         new.replace(self.clock)
 
     def start(self) -> None:
-        self.disk.mkdir(exist_ok=True)
+        self.disk.mount()
         if not self.processes:
             self.boot(self)
 
@@ -84,8 +89,19 @@ class Machine:
             harness.kill(self.processes.pop())
 
     def wipe(self) -> None:
+        # A process cannot end while it waits for its disk.
+        self.disk.mend()
         self.kill()
-        shutil.rmtree(self.disk)
+        self.disk.unmount()
+
+    def stop_node(self, timeout: float) -> None:
+        node = self.processes[-1]
+        node.terminate()
+        try:
+            node.wait(timeout)
+        except subprocess.TimeoutExpired:
+            raise harness.FailureError(f"the node of {self.name} does not end on SIGTERM") from None
+        self.processes.pop()
 
     def drop_to(self, *targets: str) -> None:
         """What it sends there is lost. What they send arrives."""
@@ -100,6 +116,11 @@ class Machine:
         ip(words)
         self.lost_routes.append(words)
 
-    def plug_in(self) -> None:
+    def mend(self) -> None:
+        """Ends every fault."""
+        self.set_clock("+0")
         while self.lost_routes:
             ip(self.lost_routes.pop().replace(" add ", " del "))
+        self.disk.mend()
+        self.send_signal(signal.SIGCONT)
+        self.start()

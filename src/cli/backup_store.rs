@@ -24,6 +24,7 @@ use holdfast_tiers::TierError;
 use holdfast_tiers::cold::file_store::FileStore;
 use holdfast_tiers::cold::parquet_folder::ObjectFolder;
 use holdfast_tiers::cold::s3::{self, S3Bucket};
+use holdfast_tiers::cold::s3_address::BucketAddress;
 use holdfast_tiers::kv::Snapshot;
 use object_store::local::LocalFileSystem;
 use serde::{Deserialize, Serialize};
@@ -134,13 +135,15 @@ impl BackupStore {
     /// `place`: a folder, or `s3://bucket/folder` with the endpoint and keys of the configuration's `[tiers.cold.s3]`.
     pub fn open(place: &str, config: &File, may_create: bool) -> Result<Self, CommandFailure> {
         let unusable = |error: &dyn std::fmt::Display| CommandFailure::failed(format!("cannot use {place}: {error}"));
-        let files: Arc<dyn FileStore> = if place.starts_with("s3://") {
+        let files: Arc<dyn FileStore> = if BucketAddress::parse(place).is_some() {
             let loaded = config.load()?;
             let settings = s3::Settings { url: place.to_owned(), ..loaded.config.tiers.cold.for_s3() };
             let wrong = |error| CommandFailure::new(Exit::InvalidConfig, format!("cannot use {place}: {error}"));
             S3Bucket::new(&settings, &loaded.folder).and_then(S3Bucket::patient_files).map_err(wrong)?
         } else if place.contains("://") {
-            return Err(unusable(&"backups are kept in a folder, or at s3://bucket/folder"));
+            return Err(unusable(
+                &"backups are kept in a folder, or at s3://bucket/folder; also gs://, az:// or oss://",
+            ));
         } else {
             if may_create {
                 durable::create_dir_if_missing(Path::new(place)).map_err(|error| unusable(&error))?;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use holdfast_master::alerts::scale_out_service::ScaleOutSettings;
 use holdfast_model::mode::Tier;
 use holdfast_model::units::{ByteSize, Millis};
+use holdfast_tiers::cold::s3_address::{self, BucketAddress};
 use holdfast_tiers::cold::{elasticsearch, hbase, s3};
 use holdfast_tiers::hot::mysql_settings;
 use holdfast_tiers::redis::settings::{self, RedisUrl};
@@ -356,7 +357,7 @@ impl TierSettings {
         let (is_s3, has_url) = (mq.kind == TierKind::S3, !mq.url.is_empty());
         let conflicts = [
             (has_url && !is_s3, "mq", "url", "is for kind = \"s3\""),
-            (has_url && !s3::is_url(&mq.url), "mq", "url", "an address like s3://bucket/folder is needed"),
+            (has_url && BucketAddress::parse(&mq.url).is_none(), "mq", "url", s3_address::NEEDED),
             (is_s3 && !mq.brokers.is_empty(), "mq", "brokers", "is for kind = \"kafka\", but the kind is \"s3\""),
             (
                 is_s3 && cold.kind == TierKind::Embedded,

@@ -58,11 +58,11 @@ impl HttpService for ToMock {
     }
 }
 
-fn bucket(mock: &HttpMock, settings: &Settings, role: Option<RoleSource>) -> Result<S3Bucket, S3Error> {
+pub fn bucket(mock: &HttpMock, settings: &Settings, role: Option<RoleSource>) -> Result<S3Bucket, S3Error> {
     S3Bucket::through(settings, ".".as_ref(), role, ToMock(mock.url.clone()))
 }
 
-fn error(status: u16, code: &str) -> Reply {
+pub fn error(status: u16, code: &str) -> Reply {
     reply(status, format!("<Error><Code>{code}</Code></Error>"))
 }
 

@@ -13,6 +13,7 @@ mod cold_copies;
 mod cold_damage;
 mod cold_hbase;
 mod cold_owner;
+mod cold_providers;
 mod cold_s3;
 mod cold_search;
 mod damage;

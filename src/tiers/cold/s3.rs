@@ -1,8 +1,7 @@
-//! The cold tier in a bucket of S3, or of a store that speaks like it.
+//! The cold tier in a bucket: of S3 or a store that speaks like it, of Google, Azure or Alibaba.
 //!
 //! Invariant: a store that ignores conditions on writes is refused, because nothing would fence an old owner there.
 
-use std::net::Ipv4Addr;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +11,21 @@ use holdfast_runtime::clock::instant;
 use holdfast_runtime::http_client::{HttpClient, HttpFailure, Trust};
 use holdfast_runtime::secret::Secret;
 use http_body_util::BodyExt;
-use hyper::{Request, Uri};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, S3ConditionalPut};
+use hyper::Request;
 use object_store::client::{
     ClientOptions, HttpClient as StoreClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpService,
 };
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, RetryConfig};
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
-use super::s3_check::{self, ABSENCE};
+use super::s3_address::{self, BucketAddress, BucketProvider};
+use super::s3_check;
+use super::s3_client::{BucketAccess, BucketRecipe};
 use super::s3_errors::ShortErrors;
 use super::s3_expiry::ExpiryNotices;
 use super::s3_role::RoleSource;
@@ -40,7 +40,7 @@ pub struct Settings {
     /// `s3://bucket/folder`. Filled in from `[tiers.cold]`.
     #[serde(skip)]
     pub url: String,
-    /// Empty: Amazon's, by region.
+    /// Empty: the provider's own.
     pub endpoint: String,
     pub region: String,
     pub access_key: String,
@@ -69,7 +69,8 @@ pub enum S3Error {
     Away(String),
     #[error(
         "[tiers.cold] cold storage ignores conditions on writes (If-None-Match: *) or refuses them, so two writers \
-         could destroy each other's files; use a service or a version that honours them"
+         could destroy each other's files; use a service or a version that honours them. Google's and Alibaba's \
+         need a url with gs:// or oss://, and Alibaba's a bucket that never had versioning"
     )]
     Unconditional,
     #[error(
@@ -78,69 +79,23 @@ pub enum S3Error {
     Unfit(&'static str),
 }
 
-fn wrong(key: &'static str, reason: impl Into<String>) -> S3Error {
+pub(super) fn wrong(key: &'static str, reason: impl Into<String>) -> S3Error {
     S3Error::Setting { key, reason: reason.into() }
 }
 
-pub fn is_url(url: &str) -> bool {
-    parts(url).is_ok()
-}
-
-/// The bucket and the folder in it.
-fn parts(url: &str) -> Result<(String, String), S3Error> {
-    let bad = || wrong("url", "an address like s3://bucket/folder is needed");
-    let rest = url.strip_prefix("s3://").ok_or_else(bad)?;
-    let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
-    if bucket.is_empty() || bucket.contains(['@', ':', '?']) {
-        return Err(bad());
+fn address(settings: &Settings) -> Result<BucketAddress, S3Error> {
+    let address = BucketAddress::parse(&settings.url).ok_or_else(|| wrong("url", s3_address::NEEDED))?;
+    if settings.instance_role && address.provider != BucketProvider::Amazon {
+        return Err(wrong("s3.instance_role", "is only for s3://; give secret_key instead"));
     }
-    Ok((bucket.to_owned(), folder.trim_matches('/').to_owned()))
-}
-
-/// `None`: Amazon's.
-fn endpoint(settings: &Settings, bucket: &str) -> Result<Option<String>, S3Error> {
-    if settings.endpoint.is_empty() {
-        return Ok(None);
-    }
-    let bad = || wrong("s3.endpoint", "an address like https://host:9000 is needed");
-    let address: Uri = settings.endpoint.parse().map_err(|_| bad())?;
-    let (Some(scheme @ ("http" | "https")), Some(host)) = (address.scheme_str(), address.host()) else {
-        return Err(bad());
-    };
-    let text = settings.endpoint.trim_end_matches('/');
-    if !settings.virtual_hosted {
-        return Ok(Some(text.to_owned()));
-    }
-    if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
-        return Err(wrong("s3.virtual_hosted", "needs an endpoint with a host's name, not an IP address"));
-    }
-    Ok(Some(format!("{scheme}://{bucket}.{}", &text[scheme.len() + "://".len()..])))
-}
-
-fn with_role(builder: AmazonS3Builder, source: RoleSource) -> AmazonS3Builder {
-    let given = match source {
-        RoleSource::WebIdentity { token_file, role, session, sts } => vec![
-            (Key::WebIdentityTokenFile, Some(token_file)),
-            (Key::RoleArn, Some(role)),
-            (Key::RoleSessionName, Some(session)),
-            (Key::StsEndpoint, sts),
-        ],
-        RoleSource::Task { path } => vec![(Key::ContainerCredentialsRelativeUri, Some(path))],
-        RoleSource::Pod { url, token_file } => vec![
-            (Key::ContainerCredentialsFullUri, Some(url)),
-            (Key::ContainerAuthorizationTokenFile, Some(token_file)),
-        ],
-        RoleSource::Machine { metadata } => vec![(Key::MetadataEndpoint, metadata)],
-    };
-    let given = given.into_iter().filter_map(|(key, value)| Some((key, value?)));
-    given.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+    Ok(address)
 }
 
 /// Connections to a bucket.
 pub struct S3Bucket {
-    /// With the folder.
-    recipe: Box<(AmazonS3Builder, String)>,
-    store: Arc<PrefixStore<AmazonS3>>,
+    address: BucketAddress,
+    recipe: Box<BucketRecipe>,
+    store: Arc<dyn ObjectStore>,
     deadline: Millis,
     expiry: Arc<ExpiryNotices>,
 }
@@ -191,64 +146,32 @@ impl S3Bucket {
         role: Option<RoleSource>,
         connector: impl HttpConnector,
     ) -> Result<Self, S3Error> {
-        let reveal = |key, secret: &Option<Secret>| {
-            let text = secret.as_ref().map(|secret| secret.reveal(secrets)).transpose();
-            text.map_err(|error| wrong(key, error.to_string()))
-        };
-        let secret_key = reveal("s3.secret_key", &settings.secret_key)?;
-        let session_token = reveal("s3.session_token", &settings.session_token)?;
-        let (bucket, folder) = parts(&settings.url)?;
-        let endpoint = endpoint(settings, &bucket)?;
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(bucket)
-            .with_region(&settings.region)
-            .with_allow_http(true)
-            .with_conditional_put(S3ConditionalPut::ETagMatch)
-            // The tier's guard decides how often to try.
-            .with_retry(RetryConfig {
-                max_retries: 1,
-                retry_timeout: settings.deadline.duration(),
-                ..RetryConfig::default()
-            })
-            .with_virtual_hosted_style_request(settings.virtual_hosted)
-            .with_http_connector(ShortErrors(connector));
-        if let Some(endpoint) = endpoint {
-            builder = builder.with_endpoint(endpoint);
-        }
-        builder = match (settings.access_key.as_str(), secret_key, role) {
-            (key, Some(secret), None) if !key.is_empty() => {
-                let builder = builder.with_access_key_id(key).with_secret_access_key(secret);
-                session_token.into_iter().fold(builder, AmazonS3Builder::with_token)
-            }
-            ("", None, Some(role)) if session_token.is_none() => with_role(builder, role),
-            _ => return Err(wrong("s3.access_key", "access_key and secret_key are needed, or instance_role = true")),
-        };
-        let store = builder.clone().build().map_err(|error| S3Error::Store(error.to_string()))?;
-        Ok(Self {
-            store: Arc::new(PrefixStore::new(store, folder.clone())),
-            deadline: settings.deadline,
-            expiry: Arc::default(),
-            recipe: Box::new((builder, folder)),
-        })
+        let address = address(settings)?;
+        let recipe = Box::new(BucketAccess::new(&address, settings, secrets)?.recipe(role, ShortErrors(connector))?);
+        // The tier's guard decides how often to try.
+        let retry =
+            RetryConfig { max_retries: 1, retry_timeout: settings.deadline.duration(), ..RetryConfig::default() };
+        let store = Arc::new(PrefixStore::new(recipe.build(retry)?, address.folder.as_str()));
+        Ok(Self { address, recipe, store, deadline: settings.deadline, expiry: Arc::default() })
     }
 
     pub fn files(&self) -> Arc<dyn FileStore> {
-        Arc::new(ObjectFolder::new(self.store.clone(), Some(self.deadline.duration())).absent_by(ABSENCE))
+        let files = ObjectFolder::new(self.store.clone(), Some(self.deadline.duration()));
+        Arc::new(files.absent_by(self.address.provider.absence()))
     }
 
     /// For commands, which have no guard that retries. Each request still has the deadline.
     pub fn patient_files(self) -> Result<Arc<dyn FileStore>, S3Error> {
-        let (builder, folder) = *self.recipe;
         let backoff =
             BackoffConfig { init_backoff: Duration::from_millis(500), max_backoff: Duration::from_secs(5), base: 2.0 };
         let retry = RetryConfig { backoff, max_retries: 10, retry_timeout: self.deadline.duration() * 6 };
-        let store = builder.with_retry(retry).build().map_err(|error| S3Error::Store(error.to_string()))?;
-        Ok(Arc::new(ObjectFolder::new(PrefixStore::new(store, folder), None).absent_by(ABSENCE).in_parts_of(8 << 20)))
+        let store: Arc<dyn ObjectStore> = Arc::new(PrefixStore::new(self.recipe.build(retry)?, self.address.folder));
+        Ok(Arc::new(ObjectFolder::new(store, None).absent_by(self.address.provider.absence()).in_parts_of(8 << 20)))
     }
 
     /// Refuses a store that lacks what the tier relies on. Gives advice.
     pub async fn check(&self) -> Result<Vec<String>, S3Error> {
-        Ok(s3_check::check(&*self.store).await?.into_iter().chain(self.expiry()).collect())
+        Ok(s3_check::check(&*self.store, self.address.provider).await?.into_iter().chain(self.expiry()).collect())
     }
 
     /// Says that a lifecycle rule removes objects, if recent answers have shown one.
@@ -289,20 +212,5 @@ impl HttpService for Connector {
         })?;
         self.expiry.note(instant(), answer.headers());
         Ok(answer.map(Into::into))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_names_bucket_and_folder() {
-        let found = |url| parts(url).ok();
-        assert_eq!(found("s3://shop/cold/"), Some(("shop".into(), "cold".into())));
-        assert_eq!(found("s3://shop"), Some(("shop".into(), String::new())));
-        for bad in ["", "shop/cold", "https://shop", "s3://", "s3://key:secret@shop"] {
-            assert_eq!(found(bad), None, "{bad}");
-        }
     }
 }

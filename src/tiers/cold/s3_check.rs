@@ -1,4 +1,4 @@
-//! Tries out whether a store that speaks like S3 does what the cold tier relies on.
+//! Tries out whether a bucket does what the cold tier relies on.
 //!
 //! Invariant: a store is refused only for an answer that it gave. A failure that may pass is retried.
 
@@ -8,9 +8,7 @@ use object_store::path::Path;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode};
 
 use super::s3::S3Error;
-
-/// The code in an answer about an object that is not there.
-pub const ABSENCE: &str = "NoSuchKey";
+use super::s3_address::BucketProvider;
 
 const FIRST: &[u8] = b"first";
 
@@ -33,7 +31,7 @@ fn failed_condition(error: StoreError) -> S3Error {
 }
 
 /// Writes, reads, lists and removes an object of its own. Gives advice.
-pub async fn check(store: &dyn ObjectStore) -> Result<Vec<String>, S3Error> {
+pub async fn check(store: &dyn ObjectStore, provider: BucketProvider) -> Result<Vec<String>, S3Error> {
     let name = getrandom::u64().map_err(|error| S3Error::Store(error.to_string()))?;
     let folder = Path::from(format!("condition-{name:016x}"));
     let path = folder.clone().join("object");
@@ -44,14 +42,16 @@ pub async fn check(store: &dyn ObjectStore) -> Result<Vec<String>, S3Error> {
     tried?;
     removed.map_err(failed)?;
     match store.get(&path).await {
-        Err(StoreError::NotFound { source, .. }) if source.to_string().contains(ABSENCE) => {}
+        Err(StoreError::NotFound { source, .. }) if source.to_string().contains(provider.absence()) => {}
         Err(StoreError::NotFound { .. }) => return Err(S3Error::Unfit("does not say NoSuchKey of a missing object")),
         Err(error) => return Err(failed(error)),
         Ok(_) => return Err(S3Error::Unfit("still gives an object that was removed")),
     }
     let advice = "the bucket keeps versions: replaced files stay and are billed, and so do the rows of deleted keys; add a lifecycle rule \
                   that removes noncurrent versions and expired delete markers";
-    Ok(version.filter(|version| version != "null").map(|_| advice.to_owned()).into_iter().collect())
+    // Google gives every object a version, also where it keeps no earlier ones.
+    let keeps_versions = provider != BucketProvider::Google && version.is_some_and(|version| version != "null");
+    Ok(keeps_versions.then(|| advice.to_owned()).into_iter().collect())
 }
 
 async fn try_out(store: &dyn ObjectStore, folder: &Path, path: &Path) -> Result<(), S3Error> {

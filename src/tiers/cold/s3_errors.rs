@@ -1,11 +1,11 @@
-//! Reduces S3's error bodies to their code and message, before the client library puts them into its errors.
+//! Reduces a bucket's error bodies to their code and message, before the client library puts them into its errors.
 //!
 //! Invariant: no error has a credential. Amazon repeats an expired session token, and with a wrong signature the whole request.
 
 use holdfast_runtime::sent_secrets::SentSecrets;
 use http_body_util::BodyExt;
-use hyper::Method;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap};
+use hyper::{Method, StatusCode};
 use object_store::client::{
     ClientOptions, HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
 };
@@ -29,7 +29,8 @@ impl HttpService for ShortErrors<HttpClient> {
         let secrets = secrets_in(request.headers(), request.uri().query().unwrap_or_default());
         let is_post = request.method() == Method::POST;
         let answer = self.0.execute(request).await?;
-        if answer.status().is_success() && !is_post {
+        // Azure answers a removal with 202, and a document of its own that the library reads.
+        if answer.status().is_success() && (!is_post || answer.status() == StatusCode::ACCEPTED) {
             return Ok(answer);
         }
         let (mut head, body) = answer.into_parts();
@@ -52,7 +53,7 @@ fn secrets_in(headers: &HeaderMap, query: &str) -> SentSecrets {
     let header = |name: &str| headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
     let authorization = header(AUTHORIZATION.as_str()).unwrap_or_default();
     let signed = [after(authorization, "Credential=", "/"), after(authorization, "Signature=", ",")];
-    // A pod's token is the whole header.
+    // Other tokens and signatures are the whole header, or most of it.
     let unsigned = Some(authorization).filter(|_| signed == [None, None]);
     let others = [unsigned, after(query, "WebIdentityToken=", "&")];
     SentSecrets::new([signed, others, TOKEN_HEADERS.map(header)].into_iter().flatten().flatten())

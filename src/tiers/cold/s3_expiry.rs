@@ -1,4 +1,4 @@
-//! Notices a bucket's lifecycle rule that expires current objects. Amazon S3 and MinIO announce it with each object. Pure.
+//! Notices a bucket's lifecycle rule that expires current objects. Amazon S3, MinIO, Google and Alibaba announce it with each object. Pure.
 //!
 //! Invariant: a rule that has been removed is soon forgotten.
 
@@ -9,6 +9,9 @@ use holdfast_runtime::locks::lock;
 use hyper::HeaderMap;
 
 const HEADER: &str = "x-amz-expiration";
+const ALIBABA_HEADER: &str = "x-oss-expiration";
+/// It has only a date. Google's rules have no ids, and go by their action.
+const GOOGLE_HEADER: &str = "x-goog-expiration";
 /// Longer than between two writes of an idle cluster's record.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
@@ -18,10 +21,11 @@ pub struct ExpiryNotices(Mutex<Option<(String, Instant)>>);
 
 impl ExpiryNotices {
     pub fn note(&self, now: Instant, headers: &HeaderMap) {
-        let Some(notice) = headers.get(HEADER).and_then(|value| value.to_str().ok()) else { return };
+        let notice = headers.get(HEADER).or_else(|| headers.get(ALIBABA_HEADER));
+        let notice = notice.and_then(|value| value.to_str().ok()).unwrap_or_default();
         // Amazon's directory buckets say NotImplemented here.
-        if notice.contains("expiry-date=") {
-            let rule = notice.split_once("rule-id=").map_or("", |(_, id)| id.trim_matches('"'));
+        if notice.contains("expiry-date=") || headers.contains_key(GOOGLE_HEADER) {
+            let rule = notice.split_once("rule-id=").map_or("Delete", |(_, id)| id.trim_matches('"'));
             *lock(&self.0) = Some((rule.chars().take(80).collect(), now));
         }
     }

@@ -1,6 +1,6 @@
 """Asks three nodes for sellers' dashboards while they restart with new secrets, crash, and lose their bucket.
 
-    python3 -m tests.checks.dashboards.availability target/release/holdfast
+    python3 -m tests.checks.dashboards.availability target/release/holdfast [--store azure]
 
 It fails if a dashboard lacks a tile, an exact figure is wrong, or a planned change or a slow bucket refuses a row.
 """
@@ -75,7 +75,8 @@ tiles = [{{ figures = ["visited.visitors"] }}, {{ rows = "visits", columns = ["a
 class Cluster:
     """The nodes, and their clients. These leave a node before it is stopped, as a load balancer has them do."""
 
-    def __init__(self, binary: Path, folder: Path, proxy: Proxy, database: Connection) -> None:
+    def __init__(self, binary: Path, folder: Path, proxy: Proxy, database: Connection, store: str) -> None:
+        self.cold = proxy.cold("availability", store)
         self.binary, self.folder, self.proxy, self.database = binary, folder, proxy, database
         self.nodes = [Node(name, folder) for name in "abc"]
         self.in_use = list(self.nodes)
@@ -89,7 +90,7 @@ class Cluster:
         self.is_over = threading.Event()
 
     def configure(self, secrets: str) -> None:
-        rest = self.proxy.cold("availability") + DEFINITIONS.format(source=self.proxy.source)
+        rest = self.cold + DEFINITIONS.format(source=self.proxy.source)
         (self.folder / "holdfast.toml").write_text(f"[cluster]\npartitions = 4\n{secrets}\n{rest}")
 
     def launch(self, node: Node) -> None:
@@ -241,15 +242,16 @@ def run(cluster: Cluster) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binary", type=Path)
-    binary = parser.parse_args().binary.resolve()
-    with tempfile.TemporaryDirectory() as name, services(Path(name, "services")) as ports:
+    parser.add_argument("--store", choices=["s3", "azure"], default="s3", help="of scripts/services")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as name, services(Path(name, "services"), options.store) as ports:
         folder, database = Path(name), Connection(ports[1])
         for secret in ("old", "new"):
             (folder / secret).write_text(os.urandom(32).hex())
         database.run("drop database shop")
         database.run("create database shop")
         database.run("create table shop.orders (id int primary key, seller int, at date)")
-        cluster = Cluster(binary, folder, Proxy(ports), database)
+        cluster = Cluster(options.binary.resolve(), folder, Proxy(ports), database, options.store)
         try:
             run(cluster)
         except FailureError as error:

@@ -1,6 +1,7 @@
 """A bucket and a source database that lie outside the machines, behind a proxy that delays and counts requests."""
 
 import asyncio
+import base64
 import multiprocessing
 import os
 import re
@@ -19,15 +20,15 @@ Relay = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 @contextmanager
-def services(folder: Path) -> Iterator[tuple[int, int]]:
-    """Yields the ports of S3 and of MariaDB."""
+def services(folder: Path, store: str = "s3") -> Iterator[tuple[int, int]]:
+    """Yields the ports of the store, s3 or azure, and of MariaDB."""
     env = os.environ | {"HOLDFAST_SERVICES": str(folder)}
     try:
-        subprocess.run([SERVICES, "start", "s3", "mariadb"], env=env, check=True, stdout=subprocess.DEVNULL)
-        s3, mariadb = (int((folder / name / "ports").read_text().split()[0]) for name in ("s3", "mariadb"))
-        yield s3, mariadb
+        subprocess.run([SERVICES, "start", store, "mariadb"], env=env, check=True, stdout=subprocess.DEVNULL)
+        bucket, mariadb = (int((folder / name / "ports").read_text().split()[0]) for name in (store, "mariadb"))
+        yield bucket, mariadb
     finally:
-        subprocess.run([SERVICES, "stop", "s3", "mariadb"], env=env, check=False, stdout=subprocess.DEVNULL)
+        subprocess.run([SERVICES, "stop", store, "mariadb"], env=env, check=False, stdout=subprocess.DEVNULL)
 
 
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -59,11 +60,14 @@ class Proxy:
         self.counts = {kind: context.Value("q", 0) for kind in PRICES}
         context.Process(target=lambda: asyncio.run(self.serve(ports)), daemon=True).start()
 
-    def cold(self, folder: str) -> str:
+    def cold(self, folder: str, store: str = "s3") -> str:
+        scheme, endpoint, key = "s3", f"http://{self.bucket}", "holdfast-secret"
+        if store == "azure":
+            scheme, endpoint, key = "az", f"{endpoint}/holdfast", base64.b64encode(key.encode()).decode()
         return f"""[tiers.cold]
 kind = "s3"
-url = "s3://holdfast/{folder}"
-s3 = {{ endpoint = "http://{self.bucket}", access_key = "holdfast", secret_key = "holdfast-secret" }}
+url = "{scheme}://holdfast/{folder}"
+s3 = {{ endpoint = "{endpoint}", access_key = "holdfast", secret_key = "{key}" }}
 """
 
     def requests(self) -> dict[str, int]:

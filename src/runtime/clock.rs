@@ -199,6 +199,11 @@ pub fn instant() -> Instant {
     Instant::now()
 }
 
+/// The same as timers see it. The simulator runs them in virtual time.
+pub fn timer_instant() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

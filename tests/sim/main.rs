@@ -10,6 +10,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 mod actors;
 mod assigner;
+mod bucket_log;
 mod bugs;
 mod bypass;
 mod calls;

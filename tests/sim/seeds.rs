@@ -10,7 +10,7 @@ use crate::control::trouble::CONTROL_FAULTS;
 use crate::faults::{FAULTS, Fault, Tally};
 use crate::world::{Outcome, World};
 
-fn from_environment(name: &str) -> Option<u64> {
+pub fn from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
 

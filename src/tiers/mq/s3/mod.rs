@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use holdfast_model::batch::Batch;
 use holdfast_model::id::{Epoch, PartitionId};
-use holdfast_runtime::clock::instant;
+use holdfast_runtime::clock::timer_instant;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -152,7 +152,7 @@ impl S3Mq {
             }
             let mut objects =
                 stream::iter(self.tail.earlier().rev().take(count)).map(|it| self.bucket.get(it)).buffered(count);
-            let (began, mut largest, mut outcome) = (instant(), 1, Ok(()));
+            let (began, mut largest, mut outcome) = (timer_instant(), 1, Ok(()));
             while outcome.is_ok()
                 && let Some(found) = objects.next().await
             {
@@ -209,7 +209,7 @@ impl Mq for S3Mq {
 
     fn confirm(&self) -> TierFuture<'_, u64> {
         async move {
-            let called = instant();
+            let called = timer_instant();
             Ok(self.writer.confirm().await?.saturating_duration_since(called).as_millis() as u64)
         }
         .boxed()

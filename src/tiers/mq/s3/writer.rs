@@ -7,15 +7,15 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use holdfast_model::batch::Batch;
 use holdfast_model::id::PartitionId;
-use holdfast_runtime::clock::instant;
+use holdfast_runtime::clock::timer_instant;
 use holdfast_runtime::locks::lock;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::object::LogHeader;
 use super::write_times::WriteTimes;
@@ -93,7 +93,7 @@ impl LogWriter {
     }
 
     pub fn is_slow(&self) -> bool {
-        lock(&self.slow_from).is_some_and(|from| from <= instant())
+        lock(&self.slow_from).is_some_and(|from| from <= timer_instant())
     }
 
     /// The batch takes its place within this call.
@@ -150,12 +150,12 @@ impl LogWriter {
 
     /// Ends if another store has taken over, or the disk fails.
     pub async fn run(&self, mq: &S3Mq) -> Result<Infallible, TierError> {
-        let (mut last_write, mut last_request) = (instant(), instant());
+        let (mut last_write, mut last_request) = (timer_instant(), timer_instant());
         loop {
             let is_write = self.next_turn(last_write, last_request, mq.options.interval).await;
             let mut confirmations = std::mem::take(&mut lock(&self.backlog).confirmations);
             let fail = |error: &TierError| answer(confirmations.drain(..), |_| Err(error.clone()));
-            last_request = instant();
+            last_request = timer_instant();
             if is_write {
                 last_write = last_request;
                 self.write(mq, fail).await?;
@@ -214,7 +214,7 @@ impl LogWriter {
         mut fail: impl FnMut(&TierError),
     ) -> Result<Duration, TierError> {
         let times = *lock(&self.times);
-        let (slow_from, limit) = (instant() + SLOW_REQUEST + times.allowance(bytes), options.timeout);
+        let (slow_from, limit) = (timer_instant() + SLOW_REQUEST + times.allowance(bytes), options.timeout);
         lock(&self.slow_from).get_or_insert(slow_from);
         let mut give_up = |error: &TierError| {
             self.refuse(error);
@@ -224,6 +224,7 @@ impl LogWriter {
         let took = loop {
             let mut attempt = pin!(hedged(&request, times.overdue(bytes)));
             let result = tokio::select! {
+                biased;
                 result = &mut attempt => result,
                 () = &mut late => {
                     give_up(&unavailable(format!("the bucket did not answer within {} ms", limit.as_millis())));
@@ -239,7 +240,7 @@ impl LogWriter {
             sleep(RETRY).await;
         };
         lock(&self.backlog).trouble = None;
-        lock(&self.slow_from).take_if(|_| instant() < slow_from);
+        lock(&self.slow_from).take_if(|_| timer_instant() < slow_from);
         Ok(took)
     }
 }
@@ -251,7 +252,7 @@ async fn hedged<F: Future<Output = Result<(), TierError>>>(
     overdue: Duration,
 ) -> Result<Duration, TierError> {
     let timed = || async {
-        let began = instant();
+        let began = timer_instant();
         request().await.map(|()| began.elapsed())
     };
     let further = async {
@@ -265,6 +266,7 @@ async fn hedged<F: Future<Output = Result<(), TierError>>>(
         }
     };
     tokio::select! {
+        biased;
         result = timed() => result,
         took = further => Ok(took),
     }

@@ -26,7 +26,7 @@ pub enum NetError {
     /// The peer has done what it was asked; what it replied is not known.
     #[error("{peer}: its reply cannot be read: {reason}")]
     BadReply { peer: String, reason: String },
-    /// Nothing was sent.
+    /// Nothing was sent, or only a read.
     #[error("{task}: {reason}")]
     NoOwner { task: String, reason: &'static str },
     /// The stream was aborted before all items were written.

@@ -56,6 +56,9 @@ pub trait Link: Send + Sync {
 
     fn state(&self) -> watch::Receiver<LinkState>;
 
+    /// Resolves once the peer's sign of life is overdue, long before it counts as gone. For callers that have a fallback.
+    fn overdue(&self) -> BoxFuture<'static, ()>;
+
     /// Ends the connection permanently.
     fn close(&self, reason: &str);
 }

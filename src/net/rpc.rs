@@ -88,4 +88,22 @@ impl TaskRouter {
             }
         }
     }
+
+    /// As `call_owner`, for a read that has a fallback or is retried. It does not wait for a node whose sign of life is overdue.
+    pub async fn read_owner<R: Rpc>(
+        &self,
+        task: &Task,
+        request: impl FnOnce() -> R::Request,
+        local: impl Future<Output = R::Reply>,
+        deadline: Duration,
+    ) -> Result<R::Reply, NetError> {
+        let TaskRoute::Remote(link) = self.route(task) else {
+            return self.call_owner::<R>(task, request, local, deadline).await;
+        };
+        tokio::select! {
+            biased;
+            () = link.overdue() => Err(NetError::NoOwner { task: task.to_string(), reason: "its node is silent" }),
+            reply = self.call_owner::<R>(task, request, local, deadline) => reply,
+        }
+    }
 }

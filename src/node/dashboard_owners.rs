@@ -68,6 +68,10 @@ impl DashboardOwners for RoutedDashboards {
 }
 
 impl DashboardOwner for RemoteOwner {
+    fn overdue(&self) -> BoxFuture<'static, ()> {
+        self.link.overdue()
+    }
+
     fn ask(self: Box<Self>, dashboard: ForwardedDashboard) -> BoxFuture<'static, Option<OwnersAnswer>> {
         let request = AskDashboard(dashboard);
         async move { rpc::call::<DashboardRpc>(&*self.link, request, self.deadline).await.ok()?.0 }.boxed()

@@ -1,8 +1,9 @@
 //! Lets the node that computes a merchant's partition answer that merchant's dashboards. It has the files, and needs no call for them.
 //!
-//! Invariant: an owner answers for the same caller, with its list, and only by the same definitions. Whatever it does not answer,
-//! the node that was asked computes.
+//! Invariant: an owner answers for the same caller, with its list, and only by the same definitions. Whatever it does not answer
+//! whole, the node that was asked computes.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use holdfast_query::subscriptions::SentReads;
 use holdfast_query::subscriptions::stream_http::LiveAnswer;
 use holdfast_rpc::caller::{Caller, ReadList};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::definitions_service;
 
@@ -64,6 +66,9 @@ pub trait DashboardOwners: Send + Sync {
 }
 
 pub trait DashboardOwner {
+    /// Resolves once its node seems to be gone.
+    fn overdue(&self) -> BoxFuture<'static, ()>;
+
     /// `None`: it does not answer.
     fn ask(self: Box<Self>, dashboard: ForwardedDashboard) -> BoxFuture<'static, Option<OwnersAnswer>>;
 }
@@ -97,7 +102,7 @@ impl OwnersAnswer {
     }
 }
 
-/// The owner's answer, or else `here`. That also begins once the owner has taken longer than `patience`, since it may hang.
+/// The owner's answer, or else `here`. That also begins once the owner is overdue or has taken longer than `patience`, since it may hang.
 pub async fn answer<E>(
     owner: Box<dyn DashboardOwner>,
     address: &DashboardAddress,
@@ -105,7 +110,8 @@ pub async fn answer<E>(
     patience: Duration,
     here: impl Future<Output = Result<LiveDashboard, E>>,
 ) -> Result<LiveDashboard, E> {
-    let mut of_owner = std::pin::pin!(async {
+    let is_late = timeout(patience, owner.overdue());
+    let of_owner = async {
         // A client that is at its limit here is refused here.
         let _permit = service.pools.slots.acquire(address.client, service.now_ms()).ok()?;
         let plans = service.plans();
@@ -115,14 +121,58 @@ pub async fn answer<E>(
         let answer =
             LiveAnswer { json: json.into_bytes(), digest, reads: reads.resolved(plans.catalog())?, valid_until_ms };
         Some(LiveDashboard { answer, is_whole })
-    });
-    match tokio::time::timeout(patience, &mut of_owner).await {
-        Ok(Some(answer)) => Ok(answer),
-        Ok(None) => here.await,
-        Err(_) => tokio::select! {
+    };
+    first_whole(of_owner, is_late, here).await
+}
+
+/// What an owner lacks, this node may have: its way to a tier is another.
+async fn first_whole<E>(
+    of_owner: impl Future<Output = Option<LiveDashboard>>,
+    is_late: impl Future,
+    here: impl Future<Output = Result<LiveDashboard, E>>,
+) -> Result<LiveDashboard, E> {
+    let (mut of_owner, mut here) = (pin!(of_owner), pin!(here));
+    let of_owner = tokio::select! {
+        biased;
+        answer = &mut of_owner => answer,
+        _ = is_late => tokio::select! {
             biased;
-            Some(answer) = of_owner => Ok(answer),
-            answer = here => answer,
+            answer = of_owner => answer,
+            answer = &mut here => return answer,
         },
+    };
+    match of_owner {
+        Some(answer) if answer.is_whole => Ok(answer),
+        Some(answer) => Ok(here.await.ok().filter(|own| own.is_whole).unwrap_or(answer)),
+        None => here.await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn dashboard(digest: u64, is_whole: bool) -> LiveDashboard {
+        let answer = LiveAnswer { json: Vec::new(), digest, reads: Default::default(), valid_until_ms: None };
+        LiveDashboard { answer, is_whole }
+    }
+
+    #[test]
+    fn this_node_answers_if_the_owner_is_late_or_lacks_what_this_node_has() {
+        let chosen = |of_owner: BoxFuture<'static, Option<LiveDashboard>>, is_late: bool, is_whole_here| {
+            let is_late = if is_late { ready(()).boxed() } else { pending().boxed() };
+            let here = ready(Ok::<_, ()>(dashboard(2, is_whole_here)));
+            first_whole(of_owner, is_late, here).now_or_never().map(|it| it.unwrap().answer.digest)
+        };
+        let of_owner = |is_whole| ready(Some(dashboard(1, is_whole))).boxed();
+        assert_eq!(chosen(of_owner(true), true, true), Some(1));
+        assert_eq!(chosen(of_owner(false), false, true), Some(2));
+        assert_eq!(chosen(of_owner(false), false, false), Some(1));
+        assert_eq!(chosen(ready(None).boxed(), false, false), Some(2));
+        assert_eq!([false, true].map(|is_late| chosen(pending().boxed(), is_late, true)), [None, Some(2)]);
     }
 }

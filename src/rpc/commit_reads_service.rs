@@ -86,7 +86,7 @@ impl OwnersAtCommit {
         let (task, local) = (Task::Compute(partition), read.clone().answer(self.commit, local));
         let request = || ReadAtCommit(read, self.commit);
         router
-            .call_owner::<ReadAtCommitRpc<R>>(&task, request, local, deadline.duration())
+            .read_owner::<ReadAtCommitRpc<R>>(&task, request, local, deadline.duration())
             .await
             .map_err(unavailable)?
     }

@@ -125,7 +125,7 @@ impl StandbyRows {
             || FollowRows { partition, tables: catalog.tables().iter().map(|it| it.name.clone()).collect(), known };
         let (task, local) = (Task::Compute(partition), async { FollowedRows(None) });
         if let Ok(FollowedRows(Some(updates))) =
-            router.call_owner::<FollowRowsRpc>(&task, request, local, CALL_TIMEOUT).await
+            router.read_owner::<FollowRowsRpc>(&task, request, local, CALL_TIMEOUT).await
         {
             self.with(|last, context| last.update(&RowsContext { catalog: &catalog, ..*context }, partition, updates));
         }
@@ -138,7 +138,7 @@ pub fn handlers(states: &LocalStates) -> [(u16, Arc<dyn Handler>); 2] {
         let owners = owners.clone();
         async move {
             let moment =
-                owners.moment(ReadMoment { partition, query: MomentQuery { blocks: Vec::new(), tables } }).await;
+                owners.moment(ReadMoment { partition, query: MomentQuery { tables, ..MomentQuery::default() } }).await;
             FollowedRows(moment.ok().map(|it| it.archives.into_iter().map(|it| RowsUpdate::new(it, &known)).collect()))
         }
         .boxed()

@@ -197,7 +197,7 @@ impl OwnerReads for ClusterStates {
         async move {
             let read = ReadState { partition, query, after, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.read(read.clone()));
-            let reply = self.router.call_owner::<ReadStateRpc>(&task, || read, local, self.deadline.duration()).await;
+            let reply = self.router.read_owner::<ReadStateRpc>(&task, || read, local, self.deadline.duration()).await;
             reply.map_err(unavailable)?
         }
         .boxed()
@@ -208,7 +208,7 @@ impl OwnerReads for ClusterStates {
             let read = ReadChangesSinceCold { partition, query, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.changes(read.clone()));
             let deadline = self.deadline.duration();
-            let reply = self.router.call_owner::<ReadChangesSinceColdRpc>(&task, || read, local, deadline).await;
+            let reply = self.router.read_owner::<ReadChangesSinceColdRpc>(&task, || read, local, deadline).await;
             reply.map_err(unavailable)?
         }
         .boxed()
@@ -219,7 +219,7 @@ impl OwnerReads for ClusterStates {
             let read = ReadMoment { partition, query };
             let local = self.local.moment(read.clone());
             let task = Task::Compute(partition);
-            let reply = self.router.call_owner::<ReadMomentRpc>(&task, || read, local, self.deadline.duration());
+            let reply = self.router.read_owner::<ReadMomentRpc>(&task, || read, local, self.deadline.duration());
             reply.await.map_err(unavailable)?
         }
         .boxed()
@@ -253,7 +253,7 @@ impl OwnerReads for ClusterStates {
         async move {
             let read = ReadArchive { partition, table, commit: None };
             let (task, local) = (Task::Compute(partition), self.local.archive(read.clone()));
-            let reply = self.router.call_owner::<ReadArchiveRpc>(&task, || read, local, self.deadline.duration()).await;
+            let reply = self.router.read_owner::<ReadArchiveRpc>(&task, || read, local, self.deadline.duration()).await;
             reply.map_err(unavailable)?
         }
         .boxed()

@@ -18,6 +18,8 @@ pub struct MomentQuery {
     pub blocks: Vec<SinkQuery>,
     /// Those whose rows are read.
     pub tables: Vec<Arc<str>>,
+    /// Late changes that wait for their earlier states may be left out. The record names them.
+    pub accepts_waiting: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]

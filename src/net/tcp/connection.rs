@@ -16,7 +16,7 @@ use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::connection_setup::{Established, FrameReader, FrameWriter, Halves};
+use super::connection_setup::{Established, FrameReader, FrameWriter, Halves, SetupError};
 use super::handlers::Handlers;
 use super::stream::{StreamReader, StreamWakers, StreamWriter, ends};
 use crate::error::{CallRefusal, NetError};
@@ -42,6 +42,7 @@ pub struct PeerConnection {
     peer_limits: PeerLimits,
     state: Mutex<ConnectionState>,
     link_state: watch::Sender<LinkState>,
+    is_overdue: watch::Sender<bool>,
     /// Wakes the writer.
     wake: Notify,
     /// Signals that queued answers have been sent.
@@ -92,6 +93,7 @@ impl PeerConnection {
             peer_limits: *peer_limits,
             state: Mutex::new(state),
             link_state,
+            is_overdue: watch::Sender::new(false),
             wake: Notify::new(),
             answers_sent: Notify::new(),
             bulk: ByteBudget::new(limits.call_window as usize),
@@ -217,9 +219,11 @@ impl PeerConnection {
         // Ends the connection even if this future is dropped.
         let mut end = EndOfConnection { connection: self, reason: "this side ended it".into() };
         let Halves { reader, writer } = halves;
+        let silence = Duration::from_millis(self.limits.silence_ms);
+        let overdue = (alive * 3 / 2).clamp(silence / 4, silence);
         let alive = alive.min(Duration::from_millis(self.peer_limits.silence_ms) / 3);
         end.reason = tokio::select! {
-            reason = self.read(reader, handler) => reason,
+            reason = self.read(reader, handler, overdue) => reason,
             reason = self.write(writer, alive) => reason,
             reason = self.goodbye_timeout() => reason,
         };
@@ -232,13 +236,16 @@ impl PeerConnection {
         lock(&self.state).closing.clone().unwrap_or_default()
     }
 
-    async fn read(self: &Arc<Self>, mut reader: FrameReader, handler: Arc<dyn Handler>) -> String {
+    /// `overdue`: the part of the silence after which the peer's sign of life is late.
+    async fn read(self: &Arc<Self>, mut reader: FrameReader, handler: Arc<dyn Handler>, overdue: Duration) -> String {
         let silence = Duration::from_millis(self.limits.silence_ms);
         let mut handlers = Handlers::new(self.clone(), handler);
         loop {
-            let mut received = reader.next(silence).await;
+            let mut received = next_frame(&mut reader, overdue).await;
             if matches!(received, Ok(None)) {
-                received = reader.next(SILENCE_GRACE).await;
+                self.is_overdue.send_replace(true);
+                received = next_frame(&mut reader, silence.saturating_sub(overdue + SILENCE_GRACE)).await;
+                self.is_overdue.send_replace(matches!(received, Ok(None)));
             }
             let frame = match received {
                 Ok(Some(frame)) => frame,
@@ -361,6 +368,14 @@ impl PeerConnection {
     }
 }
 
+/// `None`: nothing has arrived within that time.
+async fn next_frame(reader: &mut FrameReader, within: Duration) -> Result<Option<frame::Frame>, SetupError> {
+    match reader.next(within).await? {
+        None => reader.next(SILENCE_GRACE).await,
+        frame => Ok(frame),
+    }
+}
+
 fn wake_streams(state: &mut ConnectionState) {
     for id in state.mux.take_changed() {
         if let Some(open_stream) = state.streams.get(&id) {
@@ -420,6 +435,12 @@ impl Link for AcceptedLink {
 
     fn state(&self) -> watch::Receiver<LinkState> {
         self.0.link_state.subscribe()
+    }
+
+    fn overdue(&self) -> BoxFuture<'static, ()> {
+        let mut is_overdue = self.0.is_overdue.subscribe();
+        // An error means that the connection has ended.
+        Box::pin(async move { drop(is_overdue.wait_for(|is_overdue| *is_overdue).await) })
     }
 
     fn close(&self, reason: &str) {

@@ -102,6 +102,11 @@ impl Link for DialedLink {
         self.link_state.subscribe()
     }
 
+    /// Without a connection, calls say why they fail.
+    fn overdue(&self) -> BoxFuture<'static, ()> {
+        self.connection().map_or_else(|_| Box::pin(std::future::pending()) as _, |connection| connection.overdue())
+    }
+
     fn close(&self, reason: &str) {
         let mut current = lock(&self.current);
         if current.closed.is_some() {

@@ -232,6 +232,8 @@ async fn a_silent_peer_is_noticed_within_the_configured_time() {
     eventually("it is connected", || lock(&pair.services.links).len() == 2).await;
     let link = pair.services.link().expect("connected");
     let waiting = link.call(ECHO, Bytes::new(), SOON);
+    link.overdue().await;
+    assert!(link.state().borrow().peer().is_some(), "it is overdue before it is gone");
     assert!(matches!(waiting.await, Err(NetError::Lost { ref peer, .. }) if peer == "c"));
     until_down(&link, "sent nothing for 1000 ms").await;
     assert!(begun.elapsed() >= Duration::from_millis(1_000), "{:?}", begun.elapsed());

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use holdfast_model::id::PartitionId;
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Backoff;
+use holdfast_runtime::clock::instant;
 use holdfast_tiers::SinkQuery;
 use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, NewerBlocks};
 use holdfast_tiers::owner_moment::{MomentBlocks, MomentQuery, OwnerMoment};
@@ -20,7 +21,7 @@ use super::reader_service::BlockReader;
 use super::reading::{PartitionRead, ReadRequirement};
 use super::scan_service::PinnedArchive;
 
-/// An owner is busy while it reads the earlier state of a late change. Any other read would wait for that, too.
+/// An owner is busy while it reads the earlier state of a late change.
 const PAUSES: Backoff = Backoff { first: Millis(2), most: Millis(50) };
 
 /// What a document will read of one partition, each once.
@@ -45,7 +46,10 @@ impl DocumentMoment {
     /// `None`: the owner does not give it in time.
     pub async fn pin(reader: &BlockReader, wanted: WantedMoment) -> Option<Self> {
         let WantedMoment { partition, blocks: keys, tables } = wanted;
-        let query = MomentQuery { blocks: keys.iter().map(query_of).collect(), tables: tables.clone() };
+        let mut query =
+            MomentQuery { blocks: keys.iter().map(query_of).collect(), tables: tables.clone(), accepts_waiting: false };
+        // From then on cold seems to be slow. Figures that say what they lack are better than none.
+        let waits_until = instant() + reader.settings.state_deadline.duration() / 2;
         let cache = reader.rows.lease();
         let asked = async {
             let mut attempts = 0;
@@ -56,6 +60,7 @@ impl DocumentMoment {
                     answer => return answer.ok(),
                 }
                 sleep(PAUSES.delay(attempts).duration()).await;
+                query.accepts_waiting = instant() >= waits_until;
             }
         };
         let OwnerMoment { blocks, archives } =

@@ -342,6 +342,25 @@ fn a_late_change_holds_up_only_the_queries_about_its_merchant() {
 }
 
 #[test]
+fn a_document_that_has_waited_for_a_late_change_gets_the_rest_with_a_doubt() {
+    use holdfast_tiers::owner_moment::{MomentBlocks, MomentQuery};
+
+    let (mut world, all) = with_closed_days();
+    let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();
+    world.store.is_away = true;
+    world.push(&[Change { weight: 1, ..late.clone() }]);
+    world.pass(50);
+    let name = world.owner.state.closed.late().first().expect("its state cannot be read").clone();
+    let blocks = vec![SinkQuery { table: name.table, keys: Some(vec![name.key.clone()]), days: Day::MIN..=Day::MAX }];
+    let query = MomentQuery { blocks, ..MomentQuery::default() };
+    assert!(world.owner.moment(&query).is_err_and(|error| error.is_busy_owner()));
+    let moment = world.owner.moment(&MomentQuery { accepts_waiting: true, ..query }).expect("it gives what it has");
+    let [MomentBlocks::SinceCold(changes)] = &moment.blocks[..] else { panic!("{moment:?} has not left memory") };
+    assert!(!changes.newer.places.contains(&(name.day, name.key)), "cold has the last whole form of the block");
+    assert!(!changes.state.record.as_ref().expect("it has one").is_complete());
+}
+
+#[test]
 fn i1_a_row_of_a_closed_day_that_an_owner_has_shown_goes_though_the_next_one_counts_it_together_with_its_removal() {
     let (mut world, mut all) = with_closed_days();
     let late = all.iter().find(|change| change.paid && change.at_us.is_some()).expect("there is one").clone();

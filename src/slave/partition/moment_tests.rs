@@ -8,7 +8,7 @@ use super::*;
 pub(super) fn shown(world: &mut World, merchant: i64) -> Option<(BTreeMap<RowName, RowValues>, bool)> {
     let query = |table| SinkQuery { table, keys: Some(vec![Key::int(merchant)]), days: Day::MIN..=Day::MAX };
     let queries: Vec<_> = world.catalog.metric_tables().iter().map(|table| query(table.id)).collect();
-    let moment = world.owner.moment(&MomentQuery { blocks: queries.clone(), tables: Vec::new() }).ok()?;
+    let moment = world.owner.moment(&MomentQuery { blocks: queries.clone(), ..MomentQuery::default() }).ok()?;
     // An emission that is under way ends before cold is read, and later ones may follow.
     world.run(usize::MAX);
     let mut blocks = Vec::new();

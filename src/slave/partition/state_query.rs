@@ -116,6 +116,7 @@ impl Partition {
         commit: Option<Commit>,
     ) -> Result<ChangesSinceCold, TierError> {
         self.prepare_answer(None)?;
+        self.check_late_changes(query)?;
         let (than, names) = self.lacked_by_cold(query)?;
         let earlier = commit.and_then(|commit| RolledBack::new(&self.state, &self.catalog, query, commit));
         let names = with_rolled_back(names, earlier.as_ref());
@@ -125,13 +126,18 @@ impl Partition {
         Ok(ChangesSinceCold { state, newer: NewerBlocks { than, places } })
     }
 
-    /// Cold's record, and those of the query's blocks that have changed since, in order.
-    fn lacked_by_cold(&self, query: &SinkQuery) -> Result<(Tip, Vec<BlockKey>), TierError> {
+    /// Fails while one of them waits for its earlier state, which mostly takes a moment.
+    fn check_late_changes(&self, query: &SinkQuery) -> Result<(), TierError> {
         let closed = &self.state.closed;
         let has_late = closed.late().iter().any(|name| name.table == query.table && query.days.contains(&name.day));
         if has_late && closed.missing(&self.catalog).iter().any(|doubt| doubt.concerns(query.keys.as_deref())) {
             return Err(TierError::busy_owner());
         }
+        Ok(())
+    }
+
+    /// Cold's record, and those of the query's blocks that have changed since, in order.
+    fn lacked_by_cold(&self, query: &SinkQuery) -> Result<(Tip, Vec<BlockKey>), TierError> {
         let lacks = self.sinks[SinkName::Cold as usize].lacks(query.keys.as_deref());
         let (than, names) =
             lacks.ok_or_else(|| unavailable("the partition's owner has not written all results to cold yet"))?;
@@ -145,6 +151,9 @@ impl Partition {
     /// All that a document reads, in one step, so that its figures agree with each other. It gives all or nothing.
     pub fn moment(&mut self, query: &MomentQuery) -> Result<OwnerMoment, TierError> {
         self.prepare_answer(None)?;
+        if !query.accepts_waiting {
+            query.blocks.iter().try_for_each(|query| self.check_late_changes(query))?;
+        }
         let chosen = query.blocks.iter().map(|query| self.choose_blocks(query)).collect::<Result<Vec<_>, _>>()?;
         if chosen.iter().map(|it| self.rows_in(&it.names)).sum::<usize>() > MOMENT_ROWS {
             return Err(unavailable("the partition's owner has too many rows to give them at once"));

@@ -13,7 +13,7 @@ use holdfast_config::Config;
 use holdfast_model::id::PartitionId;
 use holdfast_model::task::Task;
 use holdfast_net::envelope::PlainMessage;
-use holdfast_net::link::Handler;
+use holdfast_net::link::{Handler, Link};
 use holdfast_net::peers::{TaskRoute, TaskRouter};
 use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::{directory_lookup, service};
@@ -21,7 +21,7 @@ use holdfast_tiers::cold::embedded_shelf::Shelf;
 use holdfast_tiers::cold::parquet_copies::{CopyOwners, FileCopies, WantedCopy};
 use holdfast_tiers::cold::parquet_store::ParquetStore;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::NodeError;
@@ -32,6 +32,8 @@ pub const COPIES_FOLDER: &str = "cold-cache";
 const OWNER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A standby lacks the files of about this time. A round in which nothing is new asks nothing of the store.
 const REFRESH_PAUSE: Duration = Duration::from_secs(5);
+/// After tasks have moved. New owners load their states first.
+const MOVED_PAUSE: Duration = Duration::from_millis(500);
 
 struct CopyRpc;
 
@@ -41,7 +43,7 @@ impl Rpc for CopyRpc {
     type Reply = Option<Bytes>;
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct AskCopy {
     partition: PartitionId,
     wanted: WantedCopy,
@@ -55,6 +57,14 @@ impl RoutedOwners {
     fn route(&self, partition: PartitionId) -> TaskRoute {
         let has_copies = self.0.directories.borrow().cluster_version.has_sections();
         if has_copies { self.0.route(&Task::Compute(partition)) } else { TaskRoute::Unassigned }
+    }
+
+    /// `None`: there is none, or it is this node.
+    fn standby(&self, partition: PartitionId) -> Option<Arc<dyn Link>> {
+        let directory = self.0.directories.borrow().clone();
+        let standby = directory_lookup::assignment(&directory, &Task::Compute(partition))?.standby.as_ref();
+        let standby = standby.filter(|it| directory.cluster_version.has_sections() && **it != self.0.me)?;
+        self.0.peers.link_to(directory_lookup::node(&directory, standby)?.0.listen.as_ref()?)
     }
 }
 
@@ -72,10 +82,24 @@ impl CopyOwners for RoutedOwners {
 
     fn ask(&self, partition: PartitionId, wanted: WantedCopy) -> BoxFuture<'_, Option<Bytes>> {
         async move {
-            let TaskRoute::Remote(link) = self.route(partition) else { return None };
-            rpc::call::<CopyRpc>(&*link, AskCopy { partition, wanted }, OWNER_TIMEOUT).await.ok().flatten()
+            let is_file = matches!(wanted, WantedCopy::File(_));
+            let asked = AskCopy { partition, wanted };
+            if let TaskRoute::Remote(owner) = self.route(partition)
+                && let Some(copy) = ask_node(&*owner, asked.clone()).await
+            {
+                return Some(copy);
+            }
+            ask_node(&*self.standby(partition).filter(|_| is_file)?, asked).await
         }
         .boxed()
+    }
+}
+
+async fn ask_node(link: &dyn Link, asked: AskCopy) -> Option<Bytes> {
+    tokio::select! {
+        biased;
+        () = link.overdue() => None,
+        copy = rpc::call::<CopyRpc>(link, asked, OWNER_TIMEOUT) => copy.ok().flatten(),
     }
 }
 
@@ -109,6 +133,7 @@ impl ColdCopies {
 
     /// For as long as the node runs.
     pub async fn keep_current(mut self) {
+        let mut moves = self.router.directories.clone();
         let release = async {
             while self.router.directories.changed().await.is_ok() {
                 self.copies.release().await;
@@ -116,7 +141,8 @@ impl ColdCopies {
         };
         let refresh = async {
             loop {
-                sleep(REFRESH_PAUSE).await;
+                let _ = timeout(REFRESH_PAUSE - MOVED_PAUSE, moves.changed()).await;
+                sleep(MOVED_PAUSE).await;
                 if let Err(error) = self.cold.refresh_copies(self.partitions).await {
                     debug!(%error, "cannot fetch copies of the cold tier's files");
                 }

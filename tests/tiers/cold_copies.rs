@@ -13,6 +13,8 @@ use futures::future::BoxFuture;
 use holdfast::model::block::Day;
 use holdfast::model::catalog::Catalog;
 use holdfast::model::id::PartitionId;
+use holdfast::model::mode::Tier;
+use holdfast::runtime::clock::Clock;
 use holdfast::tiers::TierFuture;
 use holdfast::tiers::cold::embedded_shelf::Shelf;
 use holdfast::tiers::cold::file_store::{FileStore, ListedFile};
@@ -21,6 +23,8 @@ use holdfast::tiers::cold::parquet_folder::ObjectFolder;
 use holdfast::tiers::cold::parquet_objects::FileStoreOptions;
 use holdfast::tiers::cold::parquet_store::ParquetStore;
 use holdfast::tiers::cold::{Cold, ColdQuery, NewerBlocks, PartitionFiles};
+use holdfast::tiers::guard::guard_service::TierGuard;
+use holdfast::tiers::guard::guarded_service;
 use object_store::memory::InMemory;
 use tempfile::TempDir;
 use tokio::sync::Semaphore;
@@ -28,6 +32,7 @@ use tokio::sync::Semaphore;
 use crate::cold_owner::{Owner, expected, query, read, shown};
 use crate::metric_rows::{GMV, gmv};
 use crate::remote::eventually;
+use crate::remote_nodes::config;
 use crate::{P0, PARTITIONS, wait};
 
 const ROWS: &str = "123456789";
@@ -327,4 +332,31 @@ fn without_the_bucket_copies_give_results_and_rows_also_of_a_file_that_it_never_
     }
     assert_eq!(cluster.bucket.reads.load(Ordering::Relaxed), before);
     assert_eq!(wait(cluster.first.cold.file(P0, spooled.into())), Ok(None));
+}
+
+#[test]
+fn what_copies_give_is_no_call_to_the_store_and_needs_only_the_owners_root() {
+    let catalog = gmv(&GMV);
+    let cluster = Cluster::new(&catalog, 1 << 20);
+    let before = cluster.bucket.reads.load(Ordering::Relaxed);
+    for node in [&cluster.first, &cluster.second] {
+        let guard = TierGuard::new(Tier::Cold, config().breaker, Clock::manual(0));
+        let cold = guarded_service::cold(&(Arc::new(node.cold.clone()) as Arc<dyn Cold>), &guard, None);
+        let found = wait(cold.read(P0, query(&catalog, None, 0..=9))).unwrap();
+        assert_eq!(shown(&found.rows), expected(&cluster.owner.truth));
+        assert_eq!(wait(cold.file_or_copy(P0, ROWS_FILE.into())), Ok(Some(ROWS.into())));
+        assert_eq!(guard.calls(), 0, "or a store that hangs would never count as unavailable");
+    }
+    assert_eq!(cluster.bucket.reads.load(Ordering::Relaxed), before);
+}
+
+#[test]
+fn a_standby_gives_the_files_that_it_has_and_fetches_none_for_others() {
+    let catalog = gmv(&GMV);
+    let Cluster { first, second, .. } = Cluster::new(&catalog, 1 << 20);
+    second.owners.is_standby.store(true, Ordering::Relaxed);
+    let copy = || wait(second.cold.copy(P0, WantedCopy::File(format!("archive/partition=0/{ROWS_FILE}"))));
+    assert_eq!(copy(), None);
+    [&first, &second].into_iter().for_each(Node::refresh);
+    assert_eq!(copy(), Some(ROWS.into()));
 }

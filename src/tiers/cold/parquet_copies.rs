@@ -1,5 +1,5 @@
-//! Copies of a shared store's Parquet files, on the disks of their partition's owner and of its standby. Other nodes ask the owner, which
-//! is nearer than the store.
+//! Copies of a shared store's Parquet files, on the disks of their partition's owner and of its standby. Other nodes ask these, which
+//! are nearer than the store.
 //!
 //! Invariant: a copy is used only if it has the checksum in its name, and whatever fails here is read from the store. After a purge
 //! nothing comes in that was read before it.
@@ -7,6 +7,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -15,6 +16,7 @@ use holdfast_model::id::PartitionId;
 use holdfast_runtime::locks::lock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
+use tokio::time::timeout;
 use tracing::debug;
 
 use super::embedded_shelf::{FileId, Shelf};
@@ -23,6 +25,7 @@ use crate::TierError;
 
 /// Files that are read for other nodes at once.
 const SERVED_AT_ONCE: usize = 32;
+const KEEP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// What a partition's owner is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +52,7 @@ pub trait CopyOwners: Send + Sync {
     /// Would this node take the partition over?
     fn is_standby(&self, partition: PartitionId) -> bool;
 
-    /// `None`: this node is the owner, or the owner gives nothing in time.
+    /// Asks the owner, and for a file then the standby, but never this node. `None`: they give nothing in time.
     fn ask(&self, partition: PartitionId, wanted: WantedCopy) -> BoxFuture<'_, Option<Bytes>>;
 }
 
@@ -80,6 +83,10 @@ impl FileCopies {
         self.owners.is_this_node(partition) || self.owners.is_standby(partition)
     }
 
+    pub(super) fn is_owner(&self, partition: PartitionId) -> bool {
+        self.owners.is_this_node(partition)
+    }
+
     pub(super) async fn owners_root(&self, partition: PartitionId) -> Option<Bytes> {
         self.owners.ask(partition, WantedCopy::Root).await
     }
@@ -103,10 +110,11 @@ impl FileCopies {
 
     /// For another node, which checks it.
     pub(super) async fn serve(&self, store: &dyn FileStore, file: FileId) -> Option<Bytes> {
-        let _turn = self.serving.try_acquire().ok().filter(|_| self.owners.is_this_node(file.0))?;
+        let _turn = self.serving.try_acquire().ok().filter(|_| self.keeps(file.0))?;
         match self.shelf.get(&file, None).await {
             Ok(Some(copy)) => Some(copy),
-            _ => self.fetch(store, file).await.ok().flatten(),
+            _ if self.is_owner(file.0) => self.fetch(store, file).await.ok().flatten(),
+            _ => None,
         }
     }
 
@@ -149,7 +157,7 @@ impl FileCopies {
     }
 
     /// Removes those of `earlier` that are not wanted, and fetches the wanted ones in their order. They take only free room,
-    /// and come one at a time, so queries lose nothing by it.
+    /// and come one at a time for a partition, so queries lose nothing by it.
     async fn mirror(
         &self,
         store: &dyn FileStore,
@@ -177,7 +185,8 @@ impl FileCopies {
     async fn fetch(&self, store: &dyn FileStore, file: FileId) -> Result<Option<Bytes>, TierError> {
         let purges = self.purges.load(Ordering::SeqCst);
         let Some(bytes) = store.get(&file.1).await? else { return Ok(None) };
-        self.keep(file, bytes.clone(), purges).await;
+        // A query does not wait for a slow disk.
+        let _ = timeout(KEEP_TIMEOUT, self.keep(file, bytes.clone(), purges)).await;
         Ok(Some(bytes))
     }
 

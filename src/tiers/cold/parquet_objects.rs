@@ -260,18 +260,34 @@ impl Objects {
 
     /// The root of this version, which the partition's owner has named; else the newest.
     pub async fn root_of(&self, partition: PartitionId, version: Tip) -> Result<Arc<NumberedRoot>, TierError> {
-        let is_it = |root: &NumberedRoot| root.version() == Some(version);
-        if let Some(known) = read(&self.partition(partition).known).clone().filter(|known| is_it(known)) {
+        let known = read(&self.partition(partition).known).clone();
+        let is_owner = self.copies.get().is_some_and(|copies| copies.is_owner(partition));
+        // An owner names the version before an emission until that has removed the files that it replaced.
+        let suffices = |root: &NumberedRoot| root.version() >= Some(version);
+        if let Some(known) = known.filter(|known| known.version() == Some(version) || is_owner && suffices(known)) {
             return Ok(known);
         }
         let found = async {
             let copy = OptionFuture::from(self.copies.get().map(|copies| copies.owners_root(partition))).await;
-            match copy.flatten().and_then(|bytes| codec::decode("root", &bytes).ok()).filter(is_it) {
+            match copy.flatten().and_then(|bytes| codec::decode("root", &bytes).ok()).filter(suffices) {
                 Some(root) => Ok(root),
                 None => self.fetch(partition).await,
             }
         };
         self.remember(partition, found).await
+    }
+
+    /// The last root that the partition's owner has seen, since no other process writes. Without an owner, the store's newest.
+    pub async fn newest(&self, partition: PartitionId) -> Result<Arc<NumberedRoot>, TierError> {
+        let of_owner = match self.copies.get() {
+            Some(copies) if copies.is_owner(partition) => read(&self.partition(partition).known).clone(),
+            Some(copies) => copies.owners_root(partition).await.and_then(|bytes| codec::decode("root", &bytes).ok()),
+            None => None,
+        };
+        match of_owner.filter(|root| root.version().is_some()) {
+            Some(root) => Ok(root),
+            None => self.load(partition).await,
+        }
     }
 
     /// Reads the newest root, and remembers it.

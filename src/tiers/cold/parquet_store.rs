@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
@@ -36,6 +36,9 @@ use super::{Cold, ColdQuery, ColdRead, PartitionFiles};
 use crate::archive::checksum_in;
 use crate::metric_tables::MetricTables;
 use crate::{SinkHead, SinkWrite, TierError, TierFuture, TierUsage};
+
+/// Partitions whose copies are fetched at a time.
+const REFRESHED_AT_ONCE: usize = 4;
 
 #[derive(Clone)]
 pub struct ParquetStore {
@@ -141,8 +144,7 @@ impl ParquetStore {
         let mut known = match expected {
             _ if !self.objects.options.is_shared => self.objects.known(partition).await?,
             Some(version) => self.objects.root_of(partition, version).await?,
-            // Another process may have written since.
-            None => self.objects.load(partition).await?,
+            None => self.objects.newest(partition).await?,
         };
         for _ in 0..READ_ATTEMPTS {
             // By other rules of the time zone, this process would take rows for those of another day.
@@ -180,13 +182,10 @@ impl ParquetStore {
     pub async fn refresh_copies(&self, partitions: u16) -> Result<(), TierError> {
         let Some(copies) = self.objects.copies.get() else { return Ok(()) };
         let store = &*self.objects.store;
-        for partition in (0..partitions).map(PartitionId) {
-            copies.fill(store, partition, self.queried_files(partition)).await?;
-        }
-        for partition in (0..partitions).map(PartitionId) {
-            copies.follow_owner(store, partition).await?;
-        }
-        Ok(())
+        let all = || stream::iter(0..partitions).map(|partition| Ok(PartitionId(partition)));
+        let fill = |partition| copies.fill(store, partition, self.queried_files(partition));
+        all().try_for_each_concurrent(REFRESHED_AT_ONCE, fill).await?;
+        all().try_for_each_concurrent(REFRESHED_AT_ONCE, |partition| copies.follow_owner(store, partition)).await
     }
 
     /// Those with a checksum: results, then rows, each with the latest first.

@@ -208,10 +208,10 @@ impl AnswerCache for Guarded<dyn AnswerCache> {
 }
 
 impl Guarded<dyn Cold> {
-    /// What stands in after this error. Not for an operator's drill, which is to show the worst case.
-    fn copies_after(&self, error: &TierError) -> Option<Arc<dyn Cold>> {
-        let has_failed = self.guard.is_in_use() || self.guard.is_refused_for_failures();
-        self.adapter.copies().filter(|_| has_failed && matches!(error, TierError::Unavailable { .. }))
+    /// They are read first, and outside of the guard: what they give says nothing of the store. Not in an operator's drill, which is
+    /// to show the worst case.
+    fn usable_copies(&self) -> Option<Arc<dyn Cold>> {
+        self.adapter.copies().filter(|_| self.guard.is_in_use() || self.guard.is_refused_for_failures())
     }
 }
 
@@ -226,22 +226,24 @@ impl Cold for Guarded<dyn Cold> {
 
     fn read(&self, partition: PartitionId, query: ColdQuery) -> TierFuture<'_, ColdRead> {
         async move {
-            let read = self.guard.call_with_fallback(|| self.adapter.read(partition, query.clone())).await;
-            match read.as_ref().err().and_then(|error| self.copies_after(error)) {
-                Some(copies) => copies.read(partition, query).await.or(read),
-                None => read,
+            if let Some(copies) = self.usable_copies()
+                && let Ok(read) = copies.read(partition, query.clone()).await
+            {
+                return Ok(read);
             }
+            self.guard.call_with_fallback(|| self.adapter.read(partition, query)).await
         }
         .boxed()
     }
 
     fn file_or_copy(&self, partition: PartitionId, name: Arc<str>) -> TierFuture<'_, Option<Bytes>> {
         async move {
-            let file = self.guard.call(|| self.adapter.file_or_copy(partition, name.clone())).await;
-            match file.as_ref().err().and_then(|error| self.copies_after(error)) {
-                Some(copies) => copies.file_or_copy(partition, name).await.or(file),
-                None => file,
+            if let Some(copies) = self.usable_copies()
+                && let Ok(copy) = copies.file_or_copy(partition, name.clone()).await
+            {
+                return Ok(copy);
             }
+            self.guard.call(|| self.adapter.file_or_copy(partition, name)).await
         }
         .boxed()
     }
@@ -259,7 +261,7 @@ impl PartitionFiles for Guarded<dyn Cold> {
     fn put_file(&self, partition: PartitionId, name: Arc<str>, bytes: Bytes) -> TierFuture<'_, ()> {
         async move {
             let stored = self.guard.call(|| self.adapter.put_file(partition, name.clone(), bytes.clone())).await;
-            if let Some(copies) = stored.as_ref().err().and_then(|error| self.copies_after(error)) {
+            if let (Err(TierError::Unavailable { .. }), Some(copies)) = (&stored, self.usable_copies()) {
                 // It fails, too, and leaves a copy.
                 let _ = copies.put_file(partition, name, bytes).await;
             }

@@ -33,8 +33,6 @@ pub trait PartitionTask: Send + Sync + 'static {
 
     /// In logs, before the partition's number.
     const NAME: &'static str;
-    /// Do messages still find an actor that is stopping? Otherwise they find none until the next owner has started.
-    const IS_FOUND_WHILE_STOPPING: bool;
 
     /// Makes an actor; `thread` is the index of the thread that it will run on.
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> Self::Actor;
@@ -156,17 +154,15 @@ impl<T: PartitionTask> Supervisor<T> {
     }
 
     /// Takes a partition away, if it is here under this epoch. The future must be run to its end: it resolves once the
-    /// actor has stopped. May be called again, with `is_replaced`, while the first call is under way.
+    /// actor has stopped. Until then messages find it: queries get their answers, and clients learn what became of their rows.
+    /// May be called again, with `is_replaced`, while the first call is under way.
     pub fn unassign(
         self: &Arc<Self>,
         partition: PartitionId,
         epoch: ActorEpoch,
         is_replaced: bool,
     ) -> BoxFuture<'static, ()> {
-        let assigned = match T::IS_FOUND_WHILE_STOPPING {
-            true => read(&self.tasks.assigned).get(&partition).filter(|task| task.epoch == epoch).cloned(),
-            false => self.remove(partition, epoch),
-        };
+        let assigned = read(&self.tasks.assigned).get(&partition).filter(|task| task.epoch == epoch).cloned();
         let supervisor = self.clone();
         Box::pin(async move {
             if let Some(assigned) = assigned {

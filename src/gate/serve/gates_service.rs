@@ -79,8 +79,6 @@ impl PartitionTask for GateTask {
     type Report = GateReport;
 
     const NAME: &'static str = "gate";
-    // Clients learn from the stopping gate what became of their rows.
-    const IS_FOUND_WHILE_STOPPING: bool = true;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, _thread: usize) -> GateActor {
         let GatesParts { mq, kv, owners, receipts, settings, clock, metrics, .. } = self.parts.clone();

@@ -162,6 +162,8 @@ pub struct PartitionReading {
     from_state: ReadResult,
     /// The cache says that its owner has not written some of the days. Then hot hardly has them.
     needs_cold: bool,
+    /// A sink's record is from before the metric. Its next owner will bring it.
+    awaits_owner: bool,
     is_worth_repeating: bool,
 }
 
@@ -180,6 +182,7 @@ impl PartitionReading {
             from_cold: None,
             from_state: ReadResult::Absent,
             needs_cold: false,
+            awaits_owner: false,
             is_worth_repeating: false,
         }
     }
@@ -188,7 +191,8 @@ impl PartitionReading {
         &self.key
     }
 
-    /// Once it is done: has cold answered alone, and behind the other tiers, only because the owner was busy?
+    /// Once it is done: has cold answered alone, and behind the other tiers, only because the owner was busy? Or has nobody answered,
+    /// only because the owner restarts with a new metric?
     pub fn is_worth_repeating(&self) -> bool {
         self.is_worth_repeating
     }
@@ -283,6 +287,7 @@ impl PartitionReading {
         // An owner answers only for metrics that it has.
         let since = if self.origin == BlockOrigin::State { 0 } else { self.requirement.since };
         let record = answer.as_ref().ok().and_then(|read| read.record.clone());
+        self.awaits_owner |= record.as_ref().is_some_and(|record| record.version.epoch < since);
         let result = ReadResult::of(answer, &self.key, ReadRequirement { since, ..self.requirement });
         if let ReadResult::Uncommitted(read) = &result
             && self.attempts <= settings.settle_tries
@@ -417,7 +422,8 @@ impl PartitionReading {
         }
     }
 
-    fn failed_read(&self, caveat: Caveat) -> PartitionRead {
+    fn failed_read(&mut self, caveat: Caveat) -> PartitionRead {
+        self.is_worth_repeating = self.awaits_owner;
         PartitionRead {
             key: self.key.clone(),
             evidence: evidence(&self.key, None, None, Some(caveat)),

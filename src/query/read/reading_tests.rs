@@ -266,3 +266,16 @@ fn days_that_the_cache_omits_are_asked_of_cold_before_hot() {
     assert_eq!(origin(&reading.on_refusal(refusal)), BlockOrigin::Cold, "it is only slow");
     assert_eq!(done(reading.on_cold(Ok(cold(950)))), (Some(ServedBy::Cold), true));
 }
+
+#[test]
+fn a_read_that_finds_nothing_is_repeated_only_if_the_metric_is_newer_than_the_records() {
+    let settings = Settings::for_tests();
+    for (of_sinks, is_repeated) in [(Ok(read(2, 2, 900)), true), (Err(down()), false)] {
+        let mut reading = PartitionReading::new(1_000, key(), ReadRequirement { since: 2, ..ANY });
+        reading.on_answer(of_sinks.clone(), &settings);
+        let step = reading.on_answer(of_sinks, &settings);
+        without_cold(&mut reading, step);
+        assert_eq!(done(reading.on_answer(Err(down()), &settings)), (None, false));
+        assert_eq!(reading.is_worth_repeating(), is_repeated);
+    }
+}

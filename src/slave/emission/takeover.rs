@@ -44,7 +44,12 @@ impl SinkWriter {
 
     /// For an owner that starts from this one's present state. `None`: it must write every block.
     pub fn checkpoint(&self) -> Option<SinkCheckpoint> {
-        let (SinkLease::Owned { tip }, Some(base), None, false) =
+        if let Some(mut inherited) = self.inherited.clone().filter(|_| self.deficit.is_none()) {
+            inherited.dirty.extend(self.dirty.iter().cloned());
+            return Some(inherited);
+        }
+        // A write whose outcome is unknown is like one that is under way.
+        let (SinkLease::Owned { tip } | SinkLease::Uncertain { before: tip, .. }, Some(base), None, false) =
             (self.lease, self.base, &self.deficit, self.lacks_any)
         else {
             return None;

@@ -270,6 +270,26 @@ fn an_owner_that_starts_from_anothers_checkpoint_writes_only_dirty_and_changed_b
 }
 
 #[test]
+fn an_owner_that_never_reaches_the_sink_or_loses_it_still_leaves_a_checkpoint() {
+    for has_written in [false, true] {
+        let (checkpoint, head) = checkpoint_and_head();
+        let mut passing = Owner::new(6, 9, 0..3);
+        passing.emission.resume_from(Some(checkpoint));
+        passing.emission.mark_dirty([key(2)]);
+        if has_written {
+            passing.read_head(0, Ok(head.clone()));
+            passing.begin(10);
+            passing.written(10, Err(unavailable()));
+        }
+        let mut next = Owner::new(7, 9, 0..3);
+        next.emission.resume_from(passing.emission.checkpoint());
+        next.read_head(0, Ok(head));
+        let [write] = next.emit(10).try_into().expect("one write");
+        assert_eq!(write.blocks.iter().map(|(name, _)| name.day).collect::<Vec<_>>(), [1, 2]);
+    }
+}
+
+#[test]
 fn i1_every_block_is_written_again_if_the_checkpoint_does_not_show_what_the_sink_has() {
     let (checkpoint, head) = checkpoint_and_head();
     let (tip, base) = (head.tip, checkpoint.base);

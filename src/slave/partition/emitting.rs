@@ -45,7 +45,8 @@ impl Partition {
         let sink = &mut self.sinks[name as usize];
         sink.on_sink_head(now_ms, result, owner);
         // A takeover sets a pause, and counting may wait for the emission that has failed.
-        if self.closing.waits_for(name) {
+        // Until cold has all blocks again, queries over closed days get nothing newer than its record.
+        if self.closing.waits_for(name) || sink.lacks_any() && !self.state.closed.is_empty() {
             sink.skip_pause();
         }
         if let Some(found) = sink.fenced_by() {

@@ -100,7 +100,6 @@ impl PartitionTask for ComputeTask {
     type Report = PartitionReport;
 
     const NAME: &'static str = "partition";
-    const IS_FOUND_WHILE_STOPPING: bool = false;
 
     fn actor(&self, partition: PartitionId, epoch: Epoch, thread: usize) -> PartitionActor {
         let SlaveParts { kv, hot, cache, files, partitions, catalog, settings, clock, metrics, directories, .. } =

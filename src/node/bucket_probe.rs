@@ -43,12 +43,13 @@ impl BucketProbe {
         lock(&self.access).clone()
     }
 
-    /// `is_store`: an open store makes requests all the time.
-    pub async fn run(&self, is_store: impl Fn() -> bool) {
+    /// `as_store`: what this node's store knows, while it is open. That holds until a probe says otherwise, so a node that has lost
+    /// the store gets no other task for it.
+    pub async fn run(&self, as_store: impl Fn() -> Option<BucketAccess>) {
         let mut must_write = false;
         loop {
-            if is_store() {
-                (must_write, *lock(&self.access)) = (false, BucketAccess::Works);
+            if let Some(access) = as_store() {
+                (must_write, *lock(&self.access)) = (false, access);
             } else if must_write {
                 must_write = !self.write().await;
             } else {
@@ -71,12 +72,12 @@ impl BucketProbe {
         (1..self.clock.now_ms() - LATE_MS).contains(&self.mq.confirmed_ms())
     }
 
-    /// True: it was in time, and the store is no longer late.
+    /// True: the store is no longer late, so reads decide again.
     async fn write(&self) -> bool {
         if self.access() == BucketAccess::Works {
             *lock(&self.access) = BucketAccess::Unknown;
         }
-        let Ok(written) = timeout(SLOW_REQUEST, self.log.probe_writing()).await else { return false };
+        let Ok(written) = timeout(SLOW_REQUEST, self.log.probe_writing()).await else { return !self.is_store_late() };
         let is_written = written.is_ok();
         *lock(&self.access) = written.map_or_else(|it| BucketAccess::Fails(it.to_string()), |()| BucketAccess::Works);
         sleep(PAUSE).await;

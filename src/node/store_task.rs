@@ -89,8 +89,7 @@ impl StoreTask {
             thread: Arbiter::new(),
         });
         let running = task.clone();
-        let run =
-            async move { futures::join!(running.follow(), running.probe.run(|| running.open.borrow().is_some())) };
+        let run = async move { futures::join!(running.follow(), running.probe.run(|| running.access_as_store())) };
         task.thread.spawn_fn(move || drop(actix_rt::spawn(run)));
         task
     }
@@ -141,15 +140,21 @@ impl StoreTask {
 
     /// Tells the masters whether this node can be the store (design I16). `None`: that is not known.
     pub fn report(&self) -> Option<TierReport> {
-        let is_slow = self.open.borrow().as_ref().is_some_and(|open| open.mq.is_slow());
-        let trouble = match (self.trouble(), self.probe.access()) {
+        let trouble = match (self.trouble(), self.access_as_store().unwrap_or_else(|| self.probe.access())) {
             (Some(error), _) => Some(error.to_string()),
-            _ if is_slow => Some(format!("the bucket takes more than {} s", SLOW_REQUEST.as_secs())),
             (_, BucketAccess::Fails(reason)) => Some(reason),
             (_, BucketAccess::Works) => None,
             (_, BucketAccess::Unknown) => return None,
         };
         Some(TierReport::further(Tier::Cold, LOG_BUCKET, trouble))
+    }
+
+    /// `None`: it is not open.
+    fn access_as_store(&self) -> Option<BucketAccess> {
+        Some(match self.open.borrow().as_ref()?.mq.is_slow() {
+            true => BucketAccess::Fails(format!("the bucket takes more than {} s", SLOW_REQUEST.as_secs())),
+            false => BucketAccess::Works,
+        })
     }
 
     fn trouble(&self) -> Option<TierError> {

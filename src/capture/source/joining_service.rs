@@ -4,6 +4,7 @@
 //! read from one snapshot, so the log skips the same changes of both.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -88,6 +89,11 @@ pub struct SourceJoins {
 pub fn join_failure(parts: &CaptureParts, table: usize, error: &anyhow::Error) -> BlockingError {
     let table = &parts.tables[table].table;
     let reason = format!("'{}' cannot be joined with its parent: {error:#}", table.present_name);
+    // The checkpoint's index is still whole, and a reading would need even more space.
+    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    if error.chain().filter_map(|cause| cause.downcast_ref()).any(is_full) {
+        return BlockingError::server(reason, "free space in this node's data folder");
+    }
     BlockingError::read_again(vec![table.name.clone()], &reason)
 }
 

@@ -110,6 +110,11 @@ pub trait Journal: Send + Sync {
     /// Resolves once the record and all before it are durable. The order of the records is that of the calls. After an
     /// error nothing more may be written: the disk may not hold what the master believes.
     fn write(&self, record: &JournalRecord) -> TierFuture<'_, ()>;
+
+    /// False: the disk is nearly full, and a write would likely fail.
+    fn has_room(&self) -> bool {
+        true
+    }
 }
 
 #[cfg(test)]

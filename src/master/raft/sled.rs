@@ -7,11 +7,12 @@
 //! |---|---|
 //! | `r`, number (u64 be) | `JournalRecord`; numbers have no gaps from the last whole record on; older records are removed |
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use futures::FutureExt;
 use holdfast_model::codec::{self, CodecError};
+use holdfast_runtime::durable;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::sled::store::{SledStore, StoreOptions, prefixed};
 use holdfast_tiers::{TierError, TierFuture};
@@ -22,11 +23,14 @@ const TIER: &str = "master";
 const RECORD: u8 = b'r';
 /// For removals alone; every write of a record is flushed at once.
 const FLUSH_EVERY_MS: u64 = 1_000;
+/// Two segments of sled.
+const ROOM_BYTES: u64 = 4 << 20;
 
 /// The journal of one master.
 #[derive(Debug)]
 pub struct SledJournal {
     store: SledStore,
+    dir: PathBuf,
     numbers: Mutex<Numbers>,
 }
 
@@ -46,7 +50,8 @@ fn key(number: u64) -> Vec<u8> {
 impl SledJournal {
     pub fn open(dir: &Path, partitions: u16, cache_bytes: usize) -> Result<Self, TierError> {
         let options = StoreOptions { tier: TIER, dir, partitions, cache_bytes, flush_every_ms: FLUSH_EVERY_MS };
-        let journal = Self { store: SledStore::open(options)?, numbers: Mutex::new(Numbers { first: 0, next: 0 }) };
+        let numbers = Mutex::new(Numbers { first: 0, next: 0 });
+        let journal = Self { store: SledStore::open(options)?, dir: dir.to_owned(), numbers };
         let records = journal.read()?;
         let next = records.last().map_or(0, |(number, _)| number + 1);
         let first = records.iter().rev().find(|(_, record)| matches!(record, JournalRecord::Whole(_)));
@@ -116,6 +121,10 @@ impl Journal for SledJournal {
             Ok(())
         }
         .boxed()
+    }
+
+    fn has_room(&self) -> bool {
+        durable::free_bytes(&self.dir).is_none_or(|free| free >= ROOM_BYTES)
     }
 }
 

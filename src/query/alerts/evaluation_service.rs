@@ -12,6 +12,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use holdfast_model::codec;
 use holdfast_model::id::PartitionId;
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::Record;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
@@ -210,7 +211,9 @@ pub async fn best_record(
     let record = async |origin| {
         let since = if origin == BlockOrigin::State { 0 } else { (service.table_since)(table) };
         let read = service.reader.read_origin(origin, partition, SinkQuery::record_only(table)).await;
-        read.ok()?.record.filter(|record| record.version.epoch >= since)
+        let record = read.ok()?.record.filter(|record| record.version.epoch >= since)?;
+        // The days that a sink omits are read from cold.
+        Some(OmittedDays::split_off(&record).map_or(record, |(_, rest)| rest.into()))
     };
     let mut best = timeout(settings.state_patience.duration(), record(BlockOrigin::Cache)).await.ok().flatten();
     if best.as_ref().is_none_or(|record| service.now_ms() - record.as_of_ms > STALE_MS) {

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::{Key, PartitionId};
+use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::Record;
 use holdfast_model::task::NodeName;
 use holdfast_model::token::RowPlace;
@@ -415,6 +416,17 @@ async fn a_sink_that_is_still_exact_decides_a_check_though_a_newer_record_has_a_
         shop.world.emit(&*shop.world.hot, partition, 0, &rows, Some(newer.clone())).await;
     }
     assert_eq!(shop.pass(1_000).await, ["firing 1 11"]);
+}
+
+#[actix_web::test]
+async fn days_that_the_cache_omits_hold_up_no_check() {
+    let shop = Shop::new(alert(BIG_DAY, 1_000)).await;
+    let (world, plans) = (&shop.world, shop.world.service.plans());
+    let omitted = OmittedDays::before(plans.catalog(), 99_999).entries(plans.catalog()).collect();
+    world.emit(&*world.cache, PartitionId(0), 1, &[], Some(Record { omitted, ..record(2, NOW_MS + 1) })).await;
+    let rule = AlertRule::new(&alert(BIG_DAY, 1_000), &plans, PARTITIONS).expect("a valid alert");
+    let found = best_record(&world.service, &rule, PartitionId(0), NOW_MS).await.record.expect("the cache has one");
+    assert_eq!((found.as_of_ms, found.omitted.len()), (NOW_MS + 1, 0));
 }
 
 #[actix_web::test]

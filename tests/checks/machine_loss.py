@@ -34,6 +34,8 @@ from tests.checks.machines.sellers import WHOLE_SECONDS, Sellers
 from tests.checks.machines.webhook import Webhook
 
 FAULT_SECONDS = 10
+# Before the first fault, partitions save the year that they have just read.
+CALM_SECONDS = 30
 # Fewer dashboards cannot show the goals.
 FULL_RUN = 50_000
 MISSED_SHARE = 0.0001
@@ -82,7 +84,10 @@ class Run:
         self.options = options
         ports = ending.enter_context(bucket.services(folder / "services"))
         self.proxy, source = bucket.Proxy(ports, (BUCKET_HOST, SOURCE_HOST)), load.Source(ports[1])
-        self.marketplace, self.webhook = Marketplace(ports[1], options.items), Webhook(SOURCE_HOST)
+        self.marketplace, self.webhook = (
+            Marketplace(ports[1], options.items),
+            Webhook(SOURCE_HOST, folder / "notices.log"),
+        )
         self.cluster = Cluster(options, folder, self.proxy, self.webhook.url)
         self.cluster.start(ending)
         self.cluster.wait_counted("select sum(cents) from sold_day")
@@ -187,6 +192,7 @@ class Run:
     def run(self) -> None:
         self.settle()
         self.sellers.start()
+        time.sleep(CALM_SECONDS)
         end, kinds = time.time() + 60 * self.options.minutes, list[str]()
         while time.time() < end and not self.load.wrong and not self.sellers.wrong:
             kinds = kinds or random.sample(self.options.faults, len(self.options.faults))
@@ -212,8 +218,9 @@ class Run:
         median, worst = statistics.median(of_machines or [0]), max(all_gaps, default=0)
         print(f"{len(all_gaps) - planned} faults, {len(of_machines)} of machines:", end=" ")
         print(f"fresh again after {median:.1f} s, at worst {worst:.1f} s")
-        if delays := list(self.webhook.delays(newcomers).values()):
-            print(f"an alert at a fault's start: after {statistics.median(delays):.1f} s, at worst {max(delays):.1f} s")
+        if delays := [delay for _, delay in sorted(self.webhook.delays(newcomers).items())]:
+            print(f"an alert at a fault's start: after {statistics.median(delays):.1f} s; in the faults' order:")
+            print("  " + " ".join(f"{delay:.1f}" for delay in delays))
         goals = {
             "too many dashboards were not whole in time": missed <= asked * MISSED_SHARE,
             "answers were fresh again too late": median <= FRESH_MEDIAN and worst <= FRESH_WORST,

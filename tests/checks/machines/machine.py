@@ -22,7 +22,7 @@ def ip(words: str) -> None:
 
 
 def become_router() -> None:
-    # Otherwise the other machines' processes would keep a removed disk mounted. `ip netns exec` has made the mounts ours.
+    # Otherwise other machines would keep a removed disk mounted. `ip netns exec` has made these mounts our own.
     subprocess.run(["mount", "--make-rshared", "/"], check=True)
     ip("link set lo up")
     for host in (BUCKET_HOST, SOURCE_HOST):

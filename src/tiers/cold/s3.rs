@@ -25,7 +25,7 @@ use super::file_store::FileStore;
 use super::parquet_folder::ObjectFolder;
 use super::s3_address::{self, BucketAddress, BucketProvider};
 use super::s3_check;
-use super::s3_client::{BucketAccess, BucketRecipe};
+use super::s3_client::{BucketLogin, BucketRecipe};
 use super::s3_errors::ShortErrors;
 use super::s3_expiry::ExpiryNotices;
 use super::s3_role::RoleSource;
@@ -147,7 +147,7 @@ impl S3Bucket {
         connector: impl HttpConnector,
     ) -> Result<Self, S3Error> {
         let address = address(settings)?;
-        let recipe = Box::new(BucketAccess::new(&address, settings, secrets)?.recipe(role, ShortErrors(connector))?);
+        let recipe = Box::new(BucketLogin::new(&address, settings, secrets)?.recipe(role, ShortErrors(connector))?);
         // The tier's guard decides how often to try.
         let retry =
             RetryConfig { max_retries: 1, retry_timeout: settings.deadline.duration(), ..RetryConfig::default() };

@@ -19,7 +19,13 @@ fn failed(error: StoreError) -> S3Error {
         let reason = "the service takes the bucket's name only as part of the host; set it to true".to_owned();
         return S3Error::Setting { key: "s3.virtual_hosted", reason };
     }
-    if matches!(error, StoreError::Generic { .. }) { S3Error::Away(text) } else { S3Error::Store(text) }
+    match error {
+        StoreError::Generic { .. } => S3Error::Away(text),
+        StoreError::PermissionDenied { .. } | StoreError::Unauthenticated { .. } => {
+            S3Error::Store(format!("{text}; check the keys in [tiers.cold.s3], and their rights"))
+        }
+        _ => S3Error::Store(text),
+    }
 }
 
 fn failed_condition(error: StoreError) -> S3Error {

@@ -27,7 +27,7 @@ pub enum BucketRecipe {
 }
 
 /// The settings, with their secrets as text.
-pub struct BucketAccess<'a> {
+pub struct BucketLogin<'a> {
     address: &'a BucketAddress,
     settings: &'a Settings,
     endpoint: Option<String>,
@@ -35,7 +35,7 @@ pub struct BucketAccess<'a> {
     session_token: Option<String>,
 }
 
-impl<'a> BucketAccess<'a> {
+impl<'a> BucketLogin<'a> {
     /// `secrets`: the folder that relative file names start from.
     pub fn new(address: &'a BucketAddress, settings: &'a Settings, secrets: &Path) -> Result<Self, S3Error> {
         let reveal = |key, secret: &Option<Secret>| {

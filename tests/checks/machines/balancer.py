@@ -5,6 +5,7 @@ import json
 import random
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -21,7 +22,9 @@ class Backend(Client):
     def __init__(self, balancer: "Balancer", address: str, timeout: float) -> None:
         super().__init__(address, timeout)
         self.balancer, self.is_in_use = balancer, True
-        self.in_flight, self.lock = 0, threading.Lock()
+        # By the planned change during which they began, if any.
+        self.in_flight: Counter[str] = Counter()
+        self.lock = threading.Lock()
 
     def exchange(
         self,
@@ -35,15 +38,15 @@ class Backend(Client):
         with self.lock:
             if not self.is_in_use:
                 return 0, NOT_IN_USE
-            self.in_flight += 1
-        change = self.balancer.planned_change
+            change = self.balancer.planned_change
+            self.in_flight[change] += 1
         try:
             status, content = super().exchange(
                 method, path, body, headers, PLANNED_TIMEOUT if change else timeout, kept
             )
         finally:
             with self.lock:
-                self.in_flight -= 1
+                self.in_flight[change] -= 1
         if status != 200:
             self.balancer.note_failure(change, f"{self.address} {path} {body!s:.120}: {status} {content[:500]!r}")
         return status, content
@@ -51,7 +54,12 @@ class Backend(Client):
     def take_out(self) -> None:
         with self.lock:
             self.is_in_use = False
-        wait("the last requests", lambda: f"{self.in_flight} are left" if self.in_flight else None, 3 * PLANNED_TIMEOUT)
+        for change in list(self.in_flight):
+            self.finish(change)
+
+    def finish(self, change: str) -> None:
+        """Waits for the requests that began during that planned change."""
+        wait("the last requests", lambda: "some are left" if self.in_flight[change] else None, 3 * PLANNED_TIMEOUT)
 
 
 class Balancer:
@@ -69,6 +77,9 @@ class Balancer:
         self.planned_change = change
         yield
         self.planned_change = ""
+        # The next fault would fail them.
+        for backend in self.backends:
+            backend.finish(change)
 
     def note_failure(self, change: str, failure: str) -> None:
         """`change`: the planned change during which the request began, if any."""

@@ -14,8 +14,9 @@ use crate::dashboard::dashboard_http;
 use crate::shell;
 
 /// Named as in the sources, so that the scripts' imports hold in both places.
-const FILES: [(&str, &str); 20] = [
+const FILES: [(&str, &str); 21] = [
     ("icon.svg", crate::status::page::ICON),
+    ("access/forms.js", include_str!("access/forms.js")),
     ("shell/shell.css", shell::STYLE),
     ("shell/header.js", include_str!("shell/header.js")),
     ("shell/sellers.js", include_str!("shell/sellers.js")),

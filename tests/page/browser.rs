@@ -42,6 +42,8 @@ impl Browser {
                 "--disable-sync",
                 "--hide-scrollbars",
             ])
+            // Browsers trust loopback as they trust TLS, and this name as any other site.
+            .arg("--host-resolver-rules=MAP plain.test 127.0.0.1")
             .args(["--remote-debugging-pipe", "--force-color-profile=srgb"])
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())

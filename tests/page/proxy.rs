@@ -62,3 +62,22 @@ fn a_seller_logs_in_under_a_path_and_the_dashboard_stays_current_without_events(
     ));
     assert!(!browser.complaints.concat().contains("404"), "{:?}", browser.complaints);
 }
+
+#[test]
+fn a_seller_logs_in_queries_and_logs_out_without_tls_though_the_proxy_hides_its_host() {
+    let (shop, mut browser) = (Shop::start(DASHBOARD), Browser::start());
+    let url = proxy_before(&shop.url).replace("127.0.0.1", "plain.test");
+    let at_login = format!("location.pathname === '{PREFIX}/login' && document.readyState === 'complete'");
+    let log_in = |token: &str| {
+        format!("document.getElementById('token').value = {}; document.forms[0].requestSubmit()", json!(token))
+    };
+    browser.open(&format!("{url}/explore"));
+    browser.until(&at_login);
+    browser.value(&log_in("wrong"));
+    browser.until("document.querySelector('.refused')?.textContent.includes('not valid') === true");
+    browser.value(&log_in(&shop.token("--sub shop --key 1")));
+    browser.until("document.body?.innerText.includes('123.00') === true");
+    browser.value("document.getElementById('logout').requestSubmit()");
+    browser.until(&at_login);
+    assert!(!browser.complaints.concat().contains("403"), "{:?}", browser.complaints);
+}

@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use holdfast_runtime::problem::Problem;
-use maud::{DOCTYPE, html};
+use maud::{DOCTYPE, Markup, html};
 use serde::Deserialize;
 
 use super::auth_http::{RequestAuthorizer, header_text, origin_forbidden};
@@ -46,8 +46,8 @@ pub fn token_in_cookie(headers: &HeaderMap) -> Option<String> {
 /// Refuses a forged request. `SameSite` alone would let other ports and subdomains through.
 pub fn check_own_page(headers: &HeaderMap) -> Result<(), Problem> {
     let is_own = SentHeaders(&|name| header_text(headers, name)).is_of_own_page();
-    let detail = "a login counts only for holdfast's own pages; other sites and programs send `Authorization: Bearer TOKEN`. A proxy \
-         without TLS must pass the browser's host on, in `Host` or `X-Forwarded-Host`";
+    let detail = "a login counts only for holdfast's own pages; other sites and programs send `Authorization: Bearer TOKEN`. Behind a \
+         proxy without TLS, it needs JavaScript, or the browser's host in `Host` or `X-Forwarded-Host`";
     if is_own { Ok(()) } else { Err(origin_forbidden(detail)) }
 }
 
@@ -101,13 +101,18 @@ fn with_cookie(request: &HttpRequest, value: &str, next: &str) -> HttpResponse {
         .finish()
 }
 
+/// For a page with the login's or the logout's form. `root`: as in `assets_http::head_below`.
+pub fn forms_script(root: &str) -> Markup {
+    html! { script type="module" src={ (root) (asset("access/forms.js")) } {} }
+}
+
 /// The login page, to be shown at `path`. `reason`: why the last token was refused.
 pub fn form(status: StatusCode, path: &str, next: &str, reason: Option<&str>) -> HttpResponse {
     let root = "../".repeat(path.matches('/').count().saturating_sub(1));
     let page = html! {
         (DOCTYPE)
         html lang="en" {
-            (assets_http::head_below(&root, "Log in – holdfast", &html! {}))
+            (assets_http::head_below(&root, "Log in – holdfast", &forms_script(&root)))
             body.login {
                 main.card {
                     h1 { img src={ (root) (asset("icon.svg")) } alt="" width="28" height="28"; "holdfast" }

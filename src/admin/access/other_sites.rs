@@ -33,7 +33,9 @@ impl SentHeaders<'_> {
     pub fn is_of_own_page(self) -> bool {
         match self.0("sec-fetch-site") {
             Some(site) => site == "same-origin",
-            // Browsers send that header only over TLS and to loopback. No page of another site can set the others.
+            // Browsers send that header only over TLS and to loopback. No page of another site can set the others:
+            // no preflight allows them.
+            None if self.0("holdfast-page").is_some() => true,
             None => (self.0("origin").and_then(|origin| origin.split_once("://")))
                 .is_some_and(|(_, host)| [self.0("host"), self.0("x-forwarded-host")].contains(&Some(host))),
         }

@@ -276,10 +276,13 @@ export class Client {
    */
   async #send(path, body, given, signal, mayRenew = typeof this.#source !== "string") {
     const [token, headers] = [this.#currentToken(), new Headers(given)];
+    const url = this.#urls[this.#node] + path;
     if (await token.text) headers.set("Authorization", `Bearer ${await token.text}`);
+    // The login's cookie counts only for pages of the same origin, which alone can send this.
+    else if (globalThis.document && new URL(url, document.baseURI).origin === origin) headers.set("Holdfast-Page", "1");
     if (body) headers.set("Content-Type", "application/json");
     const options = { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal };
-    const response = await fetch(this.#urls[this.#node] + path, options);
+    const response = await fetch(url, options);
     if (response.ok) return { response, token };
     const problem = new Problem(response.status, await response.json().catch(() => ({})));
     if (problem.status === 401) token.renewAt = 0;

@@ -4,6 +4,8 @@
 
 use maud::{Markup, html};
 
+use crate::access::login_http;
+
 pub const STYLE: &str = include_str!("shell.css");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +63,7 @@ pub fn header(current: Page, viewer: Option<&Viewer<'_>>, icon: &str, tools: &Ma
                     span #who { (name.unwrap_or_default()) }
                     button { "Log out" }
                 }
+                (login_http::forms_script(""))
             }
         }
     }

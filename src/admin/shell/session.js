@@ -55,6 +55,7 @@ export async function send(method, path, body, accept = "application/json") {
   const headers = new Headers({ Accept: accept });
   if (body) headers.set("Content-Type", "application/json");
   if (token) headers.set("Authorization", `Bearer ${token}`);
+  else headers.set("Holdfast-Page", "1");
   const options = { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
   const response = await fetch(ROOT + path, options).catch(() => {
     throw new Problem(0, { detail: "the server does not answer" });

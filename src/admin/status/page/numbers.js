@@ -11,7 +11,8 @@ function make(name, text, properties = {}) {
 }
 
 async function call(path, body) {
-  const options = body && { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+  const headers = { "Content-Type": "application/json", "Holdfast-Page": "1" };
+  const options = body && { method: "POST", headers, body: JSON.stringify(body) };
   const response = await fetch(path, options);
   const reply = await response.json();
   if (!response.ok) throw Object.assign(new Error(reply.detail || reply.title), { status: response.status });

@@ -18,7 +18,7 @@ use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
 use super::deletions::KnownDeletions;
 use super::permit::LazyPermit;
-use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep};
+use super::reading::{self, PartitionRead, PartitionReading, ReadRequirement, ReadStep, Repetition};
 use super::scan::cache::RowsCache;
 use super::single_flight::{self, SingleFlight};
 use crate::admission::QueryRefusal;
@@ -53,21 +53,21 @@ impl BlockReader {
         Ok(self.read_once(key, requirement, self.settings.state_patience, to_hot).await?.0)
     }
 
-    /// `for_changes`: the owner's time to say what cold lacks. Also gives whether the read is worth repeating.
+    /// `for_changes`: the owner's time to say what cold lacks.
     pub(super) async fn read_once(
         &self,
         key: ReadKey,
         requirement: ReadRequirement,
         for_changes: Millis,
         to_hot: &LazyPermit<'_>,
-    ) -> Result<(PartitionRead, bool), QueryRefusal> {
+    ) -> Result<(PartitionRead, Repetition), QueryRefusal> {
         let now_ms = self.clock.now_ms();
         let within = match self.cache_failed.load(Ordering::Relaxed) {
             true => self.settings.uncached_max_age.max(self.settings.local_max_age),
             false => self.settings.local_max_age,
         };
         if let Some(read) = reading::recent_read(&self.blocks, now_ms, &key, requirement, within) {
-            return Ok((read, false));
+            return Ok((read, Repetition::Useless));
         }
         let partition = key.partition;
         let mut reading = PartitionReading::new(now_ms, key, requirement);
@@ -108,7 +108,7 @@ impl BlockReader {
                     sleep(std::time::Duration::from_millis(pause_ms)).await;
                     reading.after_pause()
                 }
-                ReadStep::Done(read) => return Ok((read, reading.is_worth_repeating())),
+                ReadStep::Done(read) => return Ok((read, reading.repetition())),
                 ReadStep::Refused(refusal) => return Err(refusal),
             };
         }

@@ -130,6 +130,19 @@ pub enum ReadStep {
     Refused(QueryRefusal),
 }
 
+/// Might the same read give more in a moment?
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Repetition {
+    Useless,
+    /// Cold has answered alone, behind the other tiers. Their record is of `sinks_as_of_ms`: if that is recent, the owner may only be restarting.
+    MayBeNewer {
+        sinks_as_of_ms: i64,
+        is_too_old: bool,
+    },
+    /// The owner is busy, or restarts with a new metric.
+    AwaitsOwner,
+}
+
 /// What one origin returned.
 #[derive(Debug)]
 enum ReadResult {
@@ -164,7 +177,9 @@ pub struct PartitionReading {
     needs_cold: bool,
     /// A sink's record is from before the metric. Its next owner will bring it.
     awaits_owner: bool,
-    is_worth_repeating: bool,
+    /// The same of cold's record.
+    cold_awaits_owner: bool,
+    repetition: Repetition,
 }
 
 impl PartitionReading {
@@ -183,7 +198,8 @@ impl PartitionReading {
             from_state: ReadResult::Absent,
             needs_cold: false,
             awaits_owner: false,
-            is_worth_repeating: false,
+            cold_awaits_owner: false,
+            repetition: Repetition::Useless,
         }
     }
 
@@ -191,10 +207,9 @@ impl PartitionReading {
         &self.key
     }
 
-    /// Once it is done: has cold answered alone, and behind the other tiers, only because the owner was busy? Or has nobody answered,
-    /// only because the owner restarts with a new metric?
-    pub fn is_worth_repeating(&self) -> bool {
-        self.is_worth_repeating
+    /// Once it is done.
+    pub fn repetition(&self) -> Repetition {
+        self.repetition
     }
 
     /// The timeout of the current origin; `None`: wait as long as it takes. Cold and the owner get little time if another answer will do,
@@ -242,8 +257,11 @@ impl PartitionReading {
 
     /// Handles cold's answer.
     pub fn on_cold(&mut self, answer: Result<ColdAnswer, TierError>) -> ReadStep {
+        self.cold_awaits_owner = answer.as_ref().is_ok_and(|cold| cold.record.version.epoch < self.requirement.since);
         self.from_cold = Some(match answer {
-            Ok(answer) if !self.requirement.is_shown_by(&answer.record) => Err("cold is behind".into()),
+            Ok(answer) if !self.requirement.is_shown_by(&answer.record) => {
+                Err("it does not have these results yet".into())
+            }
             // Its rows are from before the metric was dropped. The owner's changes are all that there is.
             Ok(answer) if answer.written_by < self.requirement.since => Ok(ColdAnswer { rows: Vec::new(), ..answer }),
             Ok(answer) => Ok(answer),
@@ -351,9 +369,8 @@ impl PartitionReading {
             Some(Ok(cold)) => {
                 let complete = [&from_state, &from_hot, &from_cache].into_iter().filter_map(ReadResult::complete);
                 if complete.map(as_of_ms).max().is_none_or(|as_of_ms| as_of_ms < cold.record.as_of_ms) {
-                    let mut partial = [&from_hot, &from_cache].into_iter().filter_map(ReadResult::incomplete);
-                    self.is_worth_repeating =
-                        cold.is_owner_busy && partial.any(|read| as_of_ms(read) > cold.record.as_of_ms);
+                    let partial = [&from_hot, &from_cache].into_iter().filter_map(ReadResult::incomplete);
+                    self.repetition = self.repetition_after(&cold, partial.map(as_of_ms).max());
                     return self.cold_read(cold);
                 }
                 None
@@ -375,6 +392,9 @@ impl PartitionReading {
             (ReadResult::Complete(hot), _) => self.complete_read(BlockOrigin::Hot, hot),
             (ReadResult::Uncommitted(hot), _) => self.partition_read(BlockOrigin::Hot, hot, under_way()),
             (ReadResult::Partial(hot), _) => {
+                if self.cold_awaits_owner {
+                    self.repetition = Repetition::AwaitsOwner;
+                }
                 let first_day = hot.absent.ranges().map(|(_, last)| last.saturating_add(1)).max();
                 let cold_trouble =
                     why_not_cold.zip(first_day).map(|(reason, first_day)| ColdTrouble { reason, first_day });
@@ -391,6 +411,16 @@ impl PartitionReading {
             }
             (_, ReadResult::Failed(reason)) => self.failed_read(why_not_hot.followed_by("; ", &reason).into()),
             (_, ReadResult::Absent) => self.failed_read(why_not_hot.into()),
+        }
+    }
+
+    fn repetition_after(&self, cold: &ColdAnswer, sinks_as_of_ms: Option<i64>) -> Repetition {
+        let age_ms = self.started_ms.saturating_sub(cold.record.as_of_ms);
+        let is_too_old = self.requirement.max_age_ms.is_some_and(|most| age_ms > most);
+        match sinks_as_of_ms.filter(|as_of_ms| *as_of_ms > cold.record.as_of_ms) {
+            Some(_) if cold.is_owner_busy => Repetition::AwaitsOwner,
+            Some(sinks_as_of_ms) if !cold.is_current => Repetition::MayBeNewer { sinks_as_of_ms, is_too_old },
+            _ => Repetition::Useless,
         }
     }
 
@@ -423,7 +453,9 @@ impl PartitionReading {
     }
 
     fn failed_read(&mut self, caveat: Caveat) -> PartitionRead {
-        self.is_worth_repeating = self.awaits_owner;
+        if self.awaits_owner {
+            self.repetition = Repetition::AwaitsOwner;
+        }
         PartitionRead {
             key: self.key.clone(),
             evidence: evidence(&self.key, None, None, Some(caveat)),

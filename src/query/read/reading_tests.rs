@@ -276,6 +276,34 @@ fn a_read_that_finds_nothing_is_repeated_only_if_the_metric_is_newer_than_the_re
         let step = reading.on_answer(of_sinks, &settings);
         without_cold(&mut reading, step);
         assert_eq!(done(reading.on_answer(Err(down()), &settings)), (None, false));
-        assert_eq!(reading.is_worth_repeating(), is_repeated);
+        assert_eq!(reading.repetition() == Repetition::AwaitsOwner, is_repeated);
     }
+}
+
+/// Both sinks lack old days, and the owner does not answer.
+fn repetition_without_owner(requirement: ReadRequirement, of_sinks: SinkRead, of_cold: ColdAnswer) -> Repetition {
+    let (settings, partial) = (Settings::for_tests(), SinkRead { absent: (3..=4).into(), ..of_sinks });
+    let mut reading = PartitionReading::new(1_000, key(), requirement);
+    reading.on_answer(Ok(partial.clone()), &settings);
+    reading.on_answer(Ok(partial), &settings);
+    assert_eq!(origin(&reading.on_cold(Ok(ColdAnswer { is_current: false, ..of_cold }))), BlockOrigin::State);
+    done(reading.on_answer(Err(down()), &settings));
+    reading.repetition()
+}
+
+#[test]
+fn an_answer_of_cold_alone_may_get_newer_only_if_it_is_behind_the_sinks() {
+    let newer = |is_too_old| Repetition::MayBeNewer { sinks_as_of_ms: 900, is_too_old };
+    let young = ReadRequirement { max_age_ms: Some(500), ..ANY };
+    assert_eq!(repetition_without_owner(ANY, read(2, 2, 900), cold(100)), newer(false));
+    assert_eq!(repetition_without_owner(young, read(2, 2, 900), cold(100)), newer(true));
+    assert_eq!(repetition_without_owner(ANY, read(2, 2, 900), cold(900)), Repetition::Useless);
+}
+
+#[test]
+fn old_days_of_a_new_metric_that_cold_lacks_wait_for_the_restarting_owner() {
+    let record = Record { version: Tip::new(2, 1), ..crate::fixture::record(2, 900) };
+    let of_sinks = SinkRead { record: Some(record.into()), ..SinkRead::default() };
+    let repetition = repetition_without_owner(ReadRequirement { since: 2, ..ANY }, of_sinks, cold(100));
+    assert_eq!(repetition, Repetition::AwaitsOwner);
 }

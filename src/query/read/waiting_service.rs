@@ -19,11 +19,12 @@ use tokio::time::sleep;
 use super::blocks::ReadKey;
 use super::permit::LazyPermit;
 use super::reader_service::BlockReader;
-use super::reading::{PartitionRead, ReadRequirement};
+use super::reading::{PartitionRead, ReadRequirement, Repetition};
 use crate::QueryError;
 use crate::admission::QueryRefusal;
 use crate::failure_reason::FailureReason;
 use crate::quality::Quality;
+use crate::settings::Settings;
 
 /// Rows are usually counted within a few milliseconds; after a loss of their owner it takes a second.
 const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };
@@ -31,9 +32,34 @@ const PAUSES: Backoff = Backoff { first: Millis(5), most: Millis(100) };
 #[derive(Debug, Clone, Copy)]
 pub struct ReadPatience {
     /// For any answer at all.
-    pub until: Instant,
+    until: Instant,
     /// Till then a busy owner is no reason for cold's older answer.
-    pub busy_until: Instant,
+    busy_until: Instant,
+    /// Nor, till then, is one that may be restarting. After a fault, this wait is in vain.
+    restart_until: Instant,
+}
+
+impl ReadPatience {
+    /// `deadline`: the query's.
+    pub fn new(deadline: Instant, settings: &Settings, is_of_document: bool) -> Self {
+        let (now, for_owner) = (instant(), settings.state_deadline.duration());
+        // The other half is for the partitions that are read later.
+        let busy_until = now + deadline.saturating_duration_since(now) / 2;
+        // The waits of a document's queries would add up, just when a fault keeps the nodes busy.
+        let restart_until = if is_of_document { now } else { busy_until.min(now + for_owner * 3 / 4) };
+        Self { until: deadline.min(now + for_owner), busy_until, restart_until }
+    }
+
+    /// Till when the read is repeated. `recent_ms`: a record from then on is of an owner that was there a moment ago.
+    fn end(self, has_record: bool, repetition: Repetition, recent_ms: i64) -> Option<Instant> {
+        match repetition {
+            Repetition::AwaitsOwner => Some(self.busy_until),
+            Repetition::MayBeNewer { sinks_as_of_ms, is_too_old } => {
+                (sinks_as_of_ms >= recent_ms).then_some(if is_too_old { self.busy_until } else { self.restart_until })
+            }
+            Repetition::Useless => (!has_record).then_some(self.until),
+        }
+    }
 }
 
 /// The owner has taken the request's rows, but they may be among those that wait for a file.
@@ -60,18 +86,19 @@ impl BlockReader {
         &self,
         key: ReadKey,
         requirement: ReadRequirement,
-        ReadPatience { until, busy_until }: ReadPatience,
+        patience: ReadPatience,
         to_hot: &LazyPermit<'_>,
     ) -> Result<PartitionRead, QueryRefusal> {
         let pause = PAUSES.most.duration();
         let mut for_changes = self.settings.state_patience;
         loop {
-            let (read, is_worth_repeating) = self.read_once(key.clone(), requirement, for_changes, to_hot).await?;
-            let until = if is_worth_repeating { busy_until } else { until };
-            if (read.evidence.record.is_some() && !is_worth_repeating) || instant() + pause >= until {
+            let (read, repetition) = self.read_once(key.clone(), requirement, for_changes, to_hot).await?;
+            let recent_ms = self.clock.now_ms() - self.settings.stale_after.as_i64();
+            let end = patience.end(read.evidence.record.is_some(), repetition, recent_ms);
+            if end.is_none_or(|end| instant() + pause >= end) {
                 return Ok(read);
             }
-            if is_worth_repeating {
+            if repetition == Repetition::AwaitsOwner {
                 // Less than the call's own deadline, whose error would look like that of an owner that is gone.
                 for_changes = for_changes.max(Millis(self.settings.state_deadline.0 * 3 / 4));
             }

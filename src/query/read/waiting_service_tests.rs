@@ -17,6 +17,7 @@ use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::{OwnerReads, STATE, Sink, SinkQuery, SinkRead, SinkWrite, TierError, TierFuture};
 use tokio::time::sleep;
 
+use super::{ReadPatience, Repetition, Settings, instant};
 use crate::QueryError;
 use crate::fixture::{
     DAY_START_US, DEFINITIONS, HOUR_US, NOW_MS, PARTITIONS, Row, World, blocks, record, request, row,
@@ -193,6 +194,20 @@ async fn rows_that_do_not_come_in_time_are_an_error_and_other_partitions_do_not_
     let sql = format!("select orders from gmv_hour where merchant_id = {elsewhere}");
     let answer = stage.world.service.answer(QueryRequest { after: Some(&stage.token), ..request(&sql) }).await;
     assert!(answer.is_ok());
+}
+
+#[test]
+fn an_owner_that_was_just_there_is_awaited_briefly_and_longer_if_the_query_would_fail_without_it() {
+    let waited = |is_of_document, sinks_as_of_ms, is_too_old| {
+        let deadline = instant() + Duration::from_secs(5);
+        let patience = ReadPatience::new(deadline, &Settings::for_tests(), is_of_document);
+        let end = patience.end(true, Repetition::MayBeNewer { sinks_as_of_ms, is_too_old }, 1_000);
+        end.map(|end| (end + Duration::from_secs(1) - patience.until, end == patience.busy_until))
+    };
+    assert_eq!(waited(false, 1_000, false), Some((Duration::from_millis(750), false)));
+    assert_eq!(waited(true, 1_000, false), Some((Duration::ZERO, false)));
+    assert!(waited(true, 1_000, true).is_some_and(|(_, is_long)| is_long));
+    assert_eq!(waited(false, 999, true), None);
 }
 
 const ROWS_SQL: &str = "select count(*) as orders from orders where merchant_id = 42";

@@ -98,16 +98,25 @@ impl OwnerReads for SlowOwner {
 }
 
 #[actix_web::test]
-async fn a_busy_owner_is_awaited_before_cold_answers_alone_but_one_that_is_gone_is_not() {
-    for (refusal, as_of_ms) in [(None, NOW_MS + 9), (Some(BUSY_OWNER), NOW_MS + 9), (Some("gone"), NOW_MS)] {
+async fn an_owner_that_is_busy_or_was_just_there_is_awaited_before_cold_answers_alone_but_one_that_is_gone_is_not() {
+    for (refusal, silent_ms, is_of_document, as_of_ms) in [
+        (None, 10_000, true, NOW_MS + 9),
+        (Some(BUSY_OWNER), 10_000, true, NOW_MS + 9),
+        (Some("gone"), 0, false, NOW_MS + 9),
+        (Some("gone"), 0, true, NOW_MS),
+        (Some("gone"), 10_000, false, NOW_MS),
+    ] {
         let world = World::with_owners(Arc::new(SlowOwner { refusal, asked: 0.into() }), |it| it.deadline.0 = 60_000);
         let (partition, rows) = (partition_of_int(3, PARTITIONS), [row(1, 3, "app", 1, 100)]);
         world.emit_to_cold(0, &rows).await;
         // Newer than cold, but not whole.
         world.emit(&*world.cache, partition, 0, &[], Some(record(1, NOW_MS + 5))).await;
         world.emit(&*world.cache, partition, 1, &rows, None).await;
-        let answer = world.service.answer(request("select sum(gmv) from gmv_hour where merchant_id = 3")).await;
-        assert_eq!(answer.expect("an answer").quality.as_of_ms, Some(as_of_ms), "{refusal:?}");
+        world.clock.advance(silent_ms);
+        let (sql, document) = ("select sum(gmv) from gmv_hour where merchant_id = 3", DocumentReads::default());
+        let asked = QueryRequest { document: is_of_document.then_some(&document), ..request(sql) };
+        let answer = world.service.answer(asked).await.expect("an answer");
+        assert_eq!(answer.quality.as_of_ms, Some(as_of_ms), "{refusal:?} after {silent_ms} ms");
     }
 }
 

@@ -555,10 +555,7 @@ impl QueryService {
     ) -> Result<Vec<PartitionRead>, QueryError> {
         let limit = self.settings().scan_limit.bytes();
         let mut keys = read_keys(&query.prepared.plan, &query.bound.scan, self.partitions);
-        let now = instant();
-        // The other half is for the partitions that are read later.
-        let busy_until = now + until.saturating_duration_since(now) / 2;
-        let patience = ReadPatience { until: until.min(now + self.settings().state_deadline.duration()), busy_until };
+        let patience = ReadPatience::new(until, self.settings(), request.document.is_some());
         // Of all keys, cold gives only what the one query needs.
         let document = request.document.filter(|_| query.bound.scan.keys.is_some() && commit.is_none());
         let schema = &query.prepared.plan.table.schema;

@@ -8,7 +8,7 @@ use holdfast_model::definition_set::DefinitionSet;
 
 use super::client::{Client, ServerAddress};
 use super::config::File;
-use super::failure::CommandFailure;
+use super::failure::{CommandFailure, Exit};
 use super::{Outcome, output};
 
 /// Show or change what a running cluster counts: its sources, tables, metrics, views, dashboards and alerts.
@@ -59,7 +59,7 @@ impl DefinitionsArgs {
                 }
                 // As they were when that was said.
                 let document = DefinitionsDocument { version: Some(planned.version), ..document };
-                show(&define(&client, &document, &cluster, false).await?)
+                show(&define(&client, &document, &cluster, false).await.map_err(with_unknown_outcome)?)
             }
         }
     }
@@ -104,6 +104,14 @@ async fn define(
     let path = format!("/api/v1/definitions?dry_run={dry_run}{cluster}");
     let response = client.send(client.put(&path).json(wanted)).await?;
     response.json().await.map_err(|error| client.unreachable(&error))
+}
+
+/// The server has just answered, so it may have got the change, too.
+fn with_unknown_outcome(mut failure: CommandFailure) -> CommandFailure {
+    if failure.exit == Exit::Unreachable {
+        failure.message += ". The change may have been applied: `holdfast definitions diff` tells";
+    }
+    failure
 }
 
 fn show(found: &DefinitionChanges) -> Outcome {

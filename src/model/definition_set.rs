@@ -19,9 +19,13 @@ use super::metric::MetricConfig;
 use super::money::Money;
 use super::stored_meaning::{ChangeRefusal, StoredMeaning, changes};
 use super::table_config::TableConfig;
+use super::units::Millis;
 use super::view::View;
 use super::window::Calendar;
 use super::{nesting, table_filter, table_history};
+
+/// Partitions take turns to get new definitions. The pauses between them add up to this at most.
+pub const RENEWAL_PAUSES: Millis = Millis(20_000);
 
 /// All `[[table]]`s, `[[metric]]`s, `[[view]]`s and `[[alert]]`s, and how their numbers are shown.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

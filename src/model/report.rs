@@ -84,6 +84,9 @@ pub struct TaskReport {
     /// The tier whose error makes it fail. Its node's report has it in a section.
     #[serde(skip)]
     pub failing_tier: Option<Tier>,
+    /// Blocks that this owner has of new and changed metrics. Its node's report has them in a section.
+    #[serde(skip)]
+    pub new_metric_blocks: u64,
 }
 
 /// The `kind` of a tier that the node with the role store has.
@@ -201,6 +204,7 @@ const ROWS_WITHOUT_OWNER: SectionTag<BTreeMap<String, RowsWithoutOwner>> = Secti
 const REACHES: SectionTag<Reachability> = SectionTag::ignorable(50);
 const FAILING_TIERS: SectionTag<BTreeMap<Task, Tier>> = SectionTag::ignorable(51);
 const DASHBOARDS: SectionTag<DashboardCounts> = SectionTag::ignorable(52);
+const NEW_METRIC_BLOCKS: SectionTag<BTreeMap<Task, u64>> = SectionTag::ignorable(53);
 
 impl WithLead for NodeReport {
     fn split(&self) -> (Lead, Cow<'_, Self>) {
@@ -212,6 +216,8 @@ impl WithLead for NodeReport {
         lead.sections.put(DASHBOARDS, &self.dashboards);
         let failing = self.tasks.iter().filter_map(|report| Some((report.task.clone(), report.failing_tier?)));
         lead.sections.put(FAILING_TIERS, &failing.collect());
+        let renewed = self.tasks.iter().filter(|report| report.new_metric_blocks > 0);
+        lead.sections.put(NEW_METRIC_BLOCKS, &renewed.map(|it| (it.task.clone(), it.new_metric_blocks)).collect());
         if !lead.version.has_sections() {
             former::write_report(rest.to_mut());
         }
@@ -226,8 +232,10 @@ impl WithLead for NodeReport {
         self.reaches = lead.sections.take(REACHES)?;
         self.dashboards = lead.sections.take(DASHBOARDS)?;
         let failing_tiers = lead.sections.take(FAILING_TIERS)?;
+        let new_metric_blocks = lead.sections.take(NEW_METRIC_BLOCKS)?;
         for report in &mut self.tasks {
             report.failing_tier = failing_tiers.get(&report.task).copied();
+            report.new_metric_blocks = new_metric_blocks.get(&report.task).copied().unwrap_or(0);
         }
         if !lead.version.has_sections() {
             former::read_report(self);

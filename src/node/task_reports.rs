@@ -138,6 +138,7 @@ fn silent(task: Task, epoch: Epoch) -> TaskReport {
         kept_in: None,
         rows: 0,
         building: BTreeMap::new(),
+        new_metric_blocks: 0,
     }
 }
 
@@ -206,6 +207,7 @@ fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTi
         inexact: report.inexact.clone(),
         is_withheld: report.lacks.is_some(),
         building: report.building.clone(),
+        new_metric_blocks: report.new_metric_blocks as u64,
         ..compute_condition(report, away).put_into(base)
     }
 }
@@ -287,6 +289,7 @@ mod tests {
             is_saved: true,
             stands_in: false,
             building: BTreeMap::new(),
+            new_metric_blocks: 0,
         }
     }
 

@@ -10,7 +10,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::dashboard::DashboardConfig;
-use holdfast_model::definition_set::{DefinitionSet, SourceSelection};
+use holdfast_model::definition_set::{DefinitionSet, RENEWAL_PAUSES, SourceSelection};
 use holdfast_model::left_out::keep_left_out;
 use holdfast_model::measure::{DimensionConfig, MeasureConfig};
 use holdfast_model::metric::MetricConfig;
@@ -219,6 +219,10 @@ pub async fn define(
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
     let document: DefinitionsDocument = read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
+    if !query.dry_run {
+        // The masters take one change at a time.
+        wait_for_slaves(&state).await;
+    }
     let before = state.definitions.in_force();
     if document.version.is_some_and(|version| version != before.version) {
         let detail = format!("the current version is {}; review it, and try again", before.version);
@@ -265,11 +269,23 @@ pub async fn define(
         }
     };
     // Slaves that are unavailable get them later, and a changed metric with a long history changes over later.
-    let _ = timeout(ARRIVAL, arrived).await;
+    if timeout(ARRIVAL, arrived).await.is_err() {
+        wait_for_slaves(&state).await;
+    }
     match state.definitions.in_force().version {
         version if version > before.version => Ok(HttpResponse::Ok().json(DefinitionChanges { version, changes })),
         _ => done(MasterReply::Unknown),
     }
+}
+
+/// Until all partitions have the present definitions, or have had the time for it.
+async fn wait_for_slaves(state: &DefinitionsState) {
+    let arrived = async {
+        while matches!(state.definitions.in_force(), DefinitionsInForce { version: 1.., is_everywhere: false, .. }) {
+            sleep(POLL).await;
+        }
+    };
+    let _ = timeout(RENEWAL_PAUSES.duration(), arrived).await;
 }
 
 /// Refuses tables that cannot be captured. Says which sources could not be checked: that is no reason to refuse.

@@ -131,6 +131,7 @@ pub fn healthy(slaves: usize, partitions: u16, now_ms: i64) -> ClusterState {
             kept_in: matches!(task, Task::Gate(_)).then_some(Tier::Mq),
             rows: 5,
             building: Default::default(),
+            new_metric_blocks: 0,
         };
         let owner = nodes.iter_mut().find(|node| Some(&node.profile.name) == who.owner.as_ref());
         change_report(owner.expect("a node that exists"), |of_node| of_node.tasks.push(report));

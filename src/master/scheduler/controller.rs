@@ -35,7 +35,7 @@ use super::node_sessions::NodeSessions;
 use super::overview;
 use super::plan::standing_tasks;
 use super::proposals::{ProposalLimits, Proposals, Purpose};
-use super::rebalancing::outdated;
+use super::renewal_pace::RenewalPace;
 use super::upgrade::{self, Upgrade};
 use super::weights::Weights;
 use crate::alerts::alarms::{self, Alarms};
@@ -88,6 +88,7 @@ pub struct Controller {
     pub(super) sessions: NodeSessions,
     pub(super) proposals: Proposals,
     pub(super) handovers: Handovers,
+    pub(super) renewals: RenewalPace,
     pub(super) weights: Weights,
     pub(super) fitness: Fitness,
     pub(super) upgrade: Upgrade,
@@ -137,6 +138,7 @@ impl Controller {
             sessions: NodeSessions::default(),
             proposals: Proposals::new(group.term, limits),
             handovers: Handovers::new(settings.handover.as_i64(), settings.handovers),
+            renewals: RenewalPace::default(),
             weights: Weights::default(),
             fitness: Fitness::new(now_ms),
             upgrade: Upgrade::default(),
@@ -158,7 +160,7 @@ impl Controller {
             config,
         };
         // A new active master moves tasks only if some have no owner, never for a better balance alone.
-        controller.is_plan_due = controller.has_unowned_tasks(group) || outdated(group).next().is_some();
+        controller.is_plan_due = controller.has_unowned_tasks(group);
         controller
     }
 
@@ -261,11 +263,7 @@ impl Controller {
                     self.required_tasks = required_tasks(&self.config, group);
                     (self.is_directory_due, self.is_plan_due) = (true, true);
                 }
-                command::Effect::ModeIs { .. } => {
-                    self.is_directory_due = true;
-                    // Owners may have waited for kv to get new definitions.
-                    self.is_plan_due |= outdated(group).next().is_some();
-                }
+                command::Effect::ModeIs { .. } => self.is_directory_due = true,
                 command::Effect::Opened { incident } | command::Effect::Closed { incident } => {
                     let incidents = group.catalog.incidents();
                     let found = incidents.open().chain(incidents.past()).find(|it| it.id == incident);

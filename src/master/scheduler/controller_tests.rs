@@ -1,5 +1,6 @@
 use bytes::Bytes;
-use holdfast_model::id::PartitionId;
+use holdfast_model::definition_set::RENEWAL_PAUSES;
+use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::report::{TaskReport, TaskState};
@@ -18,6 +19,32 @@ fn cluster(count: u8) -> World {
     (0..count).for_each(|number| world.start(number));
     world.pass(2_000);
     world
+}
+
+fn running(task: Task, epoch: Epoch) -> TaskReport {
+    TaskReport {
+        task,
+        epoch,
+        state: TaskState::Running,
+        since_ms: 0,
+        detail: String::new(),
+        lag: None,
+        as_of_ms: None,
+        gaps: 0,
+        inexact: None,
+        is_withheld: false,
+        failing_tier: None,
+        kept_in: None,
+        rows: 0,
+        building: Default::default(),
+        new_metric_blocks: 0,
+    }
+}
+
+fn send_report(world: &mut World, number: u8, report: NodeReport) {
+    let process = &world.nodes[&number];
+    let (session, boot) = (process.session.expect("it is connected"), process.profile.boot);
+    world.hear(session, FromNode::Heartbeat { node: name(number), boot, directory: 0, report: Some(Box::new(report)) });
 }
 
 #[test]
@@ -304,29 +331,11 @@ fn what_owners_say_of_their_tasks_and_answers_becomes_incidents() {
         let mut world = cluster(1);
         let task = Task::Compute(PartitionId(0));
         let epoch = world.catalog.task(&task).expect("it has an owner").epoch;
-        let said = TaskReport {
-            task,
-            epoch,
-            state: TaskState::Running,
-            since_ms: 0,
-            detail: "it broke".into(),
-            lag: None,
-            as_of_ms: None,
-            gaps: 0,
-            inexact: None,
-            is_withheld: false,
-            failing_tier: None,
-            kept_in: None,
-            rows: 0,
-            building: Default::default(),
-        };
+        let said = TaskReport { detail: "it broke".into(), ..running(task, epoch) };
         for _ in 0..8 {
             let mut report = NodeReport { at_ms: world.now_ms, tasks: vec![said.clone()], ..NodeReport::default() };
             says(&mut report);
-            let (session, profile) =
-                (world.nodes[&0].session.expect("it is connected"), world.nodes[&0].profile.clone());
-            let report = Some(Box::new(report));
-            world.hear(session, FromNode::Heartbeat { node: profile.name, boot: profile.boot, directory: 0, report });
+            send_report(&mut world, 0, report);
             world.pass(1_000);
         }
         let open: Vec<(IncidentKind, &str)> =
@@ -418,6 +427,34 @@ fn owners_begin_anew_with_new_definitions_and_no_task_moves() {
     }
     assert_eq!(world.moves, moves);
     world.assert_settled();
+}
+
+/// How long a change of definitions takes to reach all partitions, if each then has so many blocks of new metrics.
+fn renewal_ms(new_metric_blocks: u64) -> i64 {
+    let mut world = cluster(3);
+    let began_ms = world.now_ms;
+    world.define();
+    world.pass(200);
+    let since = world.catalog.definition_text().expect("they are in force").since;
+    while world.catalog.tasks().any(|(task, now)| matches!(task, Task::Compute(_)) && now.epoch < since) {
+        assert!(world.now_ms - began_ms < 60_000, "the change never arrives");
+        for number in 0..3 {
+            let own = world.catalog.tasks().filter(|(_, now)| now.owner == Some(name(number)));
+            let tasks = own.map(|(task, now)| TaskReport { new_metric_blocks, ..running(task.clone(), now.epoch) });
+            let report = NodeReport { tasks: tasks.collect(), ..NodeReport::default() };
+            send_report(&mut world, number, report);
+        }
+        world.pass(100);
+    }
+    world.now_ms - began_ms
+}
+
+#[test]
+fn partitions_take_turns_with_new_definitions_only_if_those_give_them_much_to_write() {
+    let pauses = i64::from(PARTITIONS) - 1;
+    assert!(renewal_ms(100) < 1_000);
+    assert!((pauses * 500..pauses * 700).contains(&renewal_ms(12_500)));
+    assert!((15_000..=RENEWAL_PAUSES.as_i64()).contains(&renewal_ms(u64::MAX)));
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub mod placement;
 pub mod plan;
 pub mod proposals;
 pub mod rebalancing;
+mod renewal_pace;
 pub mod sessions_service;
 mod tier_access;
 mod upgrade;

@@ -12,6 +12,7 @@ use holdfast_model::definition_set::captured_sources;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
+use holdfast_model::report::TaskReport;
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
 
 use super::controller::Controller;
@@ -196,6 +197,7 @@ impl Controller {
             } else {
                 let mut moves = if self.is_plan_due { self.plan(group, None) } else { Vec::new() };
                 self.is_plan_due = false;
+                self.renew_outdated(now_ms, group, &moves);
                 moves.extend(self.handovers.due(now_ms));
                 if !moves.is_empty() {
                     self.propose(now_ms, Purpose::Move, true, CatalogChange::Assign(moves), effects);
@@ -261,12 +263,12 @@ impl Controller {
             }
         }
         invalid.iter().for_each(|task| self.handovers.cancel(task));
-        self.renew_outdated(group, &at_once);
         at_once
     }
 
     /// Owners with earlier definitions get their tasks again, a few at a time.
-    fn renew_outdated(&mut self, group: &GroupView<'_>, moves: &[Move]) {
+    fn renew_outdated(&mut self, now_ms: i64, group: &GroupView<'_>, moves: &[Move]) {
+        let Some(since) = group.catalog.definition_text().map(|known| known.since) else { return };
         // Slaves that stand in for kv have what it lacks, and should not begin again meanwhile.
         if group.catalog.tier(Tier::Kv).mode != Mode::Normal {
             return;
@@ -276,9 +278,15 @@ impl Controller {
             let is_busy = |owner: &&NodeName| self.handovers.count(owner) >= RENEWALS;
             let Some(owner) = now.owner.as_ref().filter(|owner| !is_moving && !is_busy(owner)) else { continue };
             if self.sessions.session_of(group.catalog, owner).is_none() {
-                self.is_owner_away = true;
                 continue;
             }
+            let reports = self.sessions.reports(now_ms, group.catalog).flat_map(|(_, report, _)| &report.tasks);
+            let is_renewed = |report: &&TaskReport| matches!(report.task, Task::Compute(_)) && report.epoch >= since;
+            let renewed: Vec<_> = reports.filter(is_renewed).collect();
+            if !self.renewals.allows(now_ms, since, self.config.partitions, &renewed) {
+                return;
+            }
+            self.renewals.on_begun(now_ms, since);
             let (task, expect) = (task.clone(), now.epoch);
             let step = Move { task, expect, owner: now.owner.clone(), standby: now.standby.clone() };
             self.handovers.begin(owner.clone(), step);

@@ -130,6 +130,7 @@ mod tests {
             kept_in: None,
             rows,
             building: Default::default(),
+            new_metric_blocks: 0,
         };
         NodeReport { at_ms, tasks: vec![task(0, rows[0]), task(1, rows[1])], ..NodeReport::default() }
     }

@@ -143,11 +143,13 @@ fn a_report_keeps_the_tier_that_makes_a_task_fail_however_that_is_worded() {
                 kept_in: None,
                 rows: 0,
                 building: Default::default(),
+                new_metric_blocks: 7,
                 failing_tier,
             };
             let report = NodeReport { tasks: vec![task], cluster_version, ..NodeReport::default() };
             let read: NodeReport = codec::decode("report", &codec::encode(&report)).expect("just written");
             assert_eq!(read.tasks[0].failing_tier, failing_tier, "{detail} in {cluster_version}");
+            assert_eq!(read.tasks[0].new_metric_blocks, if cluster_version.has_sections() { 7 } else { 0 });
         }
     }
 }

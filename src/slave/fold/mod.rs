@@ -240,6 +240,10 @@ impl Fold {
         self.metrics.iter().flat_map(|fold| &fold.windows).map(|window| window.rows.blocks()).sum()
     }
 
+    pub fn block_count_of(&self, table: MetricTableId) -> usize {
+        self.windows.get(&table).map_or(0, |&(metric, window)| self.metrics[metric].windows[window].rows.blocks())
+    }
+
     /// Rows of all metric tables.
     pub fn rows(&self) -> usize {
         self.metrics.iter().flat_map(|fold| &fold.windows).map(|window| window.rows.len()).sum()

@@ -188,8 +188,10 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
     let [old, new, _] = catalogs();
     let mut world = World::new(old);
     world.run();
-    for seed in 0..20 {
-        world.push(&(0..20).map(|n| Change::arbitrary(seed * 977 + n)).collect::<Vec<_>>());
+    for seed in 0..20_u64 {
+        // With a time, so that it is in a block.
+        let change = |n| Change { at_us: Some(1_761_400_000_000_000), ..Change::arbitrary(seed * 977 + n) };
+        world.push(&(0..20).map(change).collect::<Vec<_>>());
         world.run();
     }
     world.pass(1_000);
@@ -205,6 +207,11 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
     world.store.is_away = false;
     (0..10).for_each(|_| world.pass(50));
     assert_eq!(world.missing(), []);
+    let is_new = |table: &&Arc<holdfast_model::metric::MetricTable>| table.name.starts_with("returns_");
+    let new: Vec<_> = world.owner.catalog.metric_tables().iter().filter(is_new).map(|table| table.id).collect();
+    let blocks = world.blocks().keys().filter(|name| new.contains(&name.table)).count();
+    assert!(blocks > 0);
+    assert_eq!(world.owner.report().new_metric_blocks, blocks, "the masters pace the others by them");
 }
 
 /// Many more rows come than memory holds, and no file can be written. Gives them.

@@ -139,4 +139,6 @@ pub struct PartitionReport {
     pub stands_in: bool,
     /// New metric tables: of the rows from before, how many are counted, and all.
     pub building: BTreeMap<String, (u64, u64)>,
+    /// Blocks that this owner has of new and changed metrics.
+    pub new_metric_blocks: usize,
 }

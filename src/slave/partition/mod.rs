@@ -335,6 +335,7 @@ impl Partition {
             rows_applied: self.state.rows,
             groups: self.state.fold.groups(),
             metric_rows: self.state.fold.rows(),
+            new_metric_blocks: self.state.new_metric_blocks(),
             state_bytes: self.state.bytes(),
             sources: self.state.applied.len(),
             gaps: self.state.ledger.gaps(&self.state.applied).len(),

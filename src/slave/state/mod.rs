@@ -119,6 +119,8 @@ pub struct AggregateState {
     pub is_rewritten: bool,
     /// This owner has computed a metric from the archive. An earlier one may have got further, and shown that in sinks.
     pub has_built: bool,
+    /// Blocks that tables had when this owner published them.
+    pub published_blocks: usize,
     /// For subscriptions.
     pub journal: ChangeJournal,
 }
@@ -176,6 +178,7 @@ impl AggregateState {
             folded: 0,
             is_rewritten: false,
             has_built: false,
+            published_blocks: 0,
             journal: ChangeJournal::default(),
         }
     }
@@ -209,7 +212,13 @@ impl AggregateState {
     pub fn publish(&mut self, table: MetricTableId) {
         if !self.fold.is_stopped(table) && self.unpublished.remove(&table) {
             self.fold.mark_changed(table);
+            self.published_blocks += self.fold.block_count_of(table);
         }
+    }
+
+    /// Of tables that this owner has published, or is yet to publish.
+    pub fn new_metric_blocks(&self) -> usize {
+        self.published_blocks + self.unpublished.iter().map(|table| self.fold.block_count_of(*table)).sum::<usize>()
     }
 
     /// An estimate of the memory held.

@@ -431,6 +431,10 @@ fn owners_begin_anew_with_new_definitions_and_no_task_moves() {
 
 /// How long a change of definitions takes to reach all partitions, if each then has so many blocks of new metrics.
 fn renewal_ms(new_metric_blocks: u64) -> i64 {
+    renewal_ms_with(|report| TaskReport { new_metric_blocks, ..report })
+}
+
+fn renewal_ms_with(change: impl Fn(TaskReport) -> TaskReport) -> i64 {
     let mut world = cluster(3);
     let began_ms = world.now_ms;
     world.define();
@@ -440,7 +444,7 @@ fn renewal_ms(new_metric_blocks: u64) -> i64 {
         assert!(world.now_ms - began_ms < 60_000, "the change never arrives");
         for number in 0..3 {
             let own = world.catalog.tasks().filter(|(_, now)| now.owner == Some(name(number)));
-            let tasks = own.map(|(task, now)| TaskReport { new_metric_blocks, ..running(task.clone(), now.epoch) });
+            let tasks = own.map(|(task, now)| change(running(task.clone(), now.epoch)));
             let report = NodeReport { tasks: tasks.collect(), ..NodeReport::default() };
             send_report(&mut world, number, report);
         }
@@ -455,6 +459,8 @@ fn partitions_take_turns_with_new_definitions_only_if_those_give_them_much_to_wr
     assert!(renewal_ms(100) < 1_000);
     assert!((pauses * 500..pauses * 700).contains(&renewal_ms(12_500)));
     assert!((15_000..=RENEWAL_PAUSES.as_i64()).contains(&renewal_ms(u64::MAX)));
+    let is_slow = |report| TaskReport { building: [("new_day".to_owned(), (0, 9))].into(), ..report };
+    assert!(renewal_ms_with(is_slow) >= pauses * 900, "nobody knows yet how much it is");
 }
 
 #[test]

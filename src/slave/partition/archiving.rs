@@ -98,6 +98,10 @@ impl Partition {
         }
         self.uncollected = true;
         self.snapshots.state_changed();
+        // From an earlier snapshot, the next owner would compute it again, and its answers would not be whole meanwhile.
+        if !lacking.is_empty() && !lacking.iter().any(|table| self.state.backfill.is_building(*table)) {
+            self.snapshots.hurry();
+        }
     }
 
     /// After each `settle`. Only values that the archive can give again are discarded.

@@ -33,6 +33,8 @@ windows = ["hour", "day"]
 struct World {
     store: Store,
     snapshot: Option<Snapshot>,
+    /// In cold.
+    copy: Option<Snapshot>,
     chunks: Vec<Chunk>,
     catalog: Arc<Catalog>,
     owner: Partition,
@@ -45,7 +47,7 @@ impl World {
         let owner = Partition::new(PARTITION, 1, catalog.clone(), Settings::for_tests());
         let store = Store::new();
         let (chunks, waiting) = (Vec::new(), VecDeque::new());
-        let mut world = Self { store, snapshot: None, chunks, catalog, owner, waiting, now_ms: 1_000 };
+        let mut world = Self { store, snapshot: None, copy: None, chunks, catalog, owner, waiting, now_ms: 1_000 };
         world.step(Input::Tick);
         world
     }
@@ -74,7 +76,10 @@ impl World {
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, Ok(SinkHead::default())),
             Effect::Write(name, _) => Input::Written(name, Ok(())),
-            Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
+            Effect::CopySnapshot(copy) => {
+                self.copy = Some(copy.snapshot);
+                Input::SnapshotCopied(Some(copy.made_ms))
+            }
             Effect::PutSnapshot(snapshot) => {
                 self.snapshot = Some(snapshot);
                 Input::SnapshotPut(Ok(()))
@@ -212,6 +217,9 @@ fn a_new_metric_says_how_much_it_lacks_until_it_is_complete() {
     let blocks = world.blocks().keys().filter(|name| new.contains(&name.table)).count();
     assert!(blocks > 0);
     assert_eq!(world.owner.report().new_metric_blocks, blocks, "the masters pace the others by them");
+    (world.snapshot, world.store.is_away) = (Some(world.copy.take().expect("it is copied at once")), true);
+    world.restart(world.catalog.clone());
+    assert_eq!(world.missing(), [], "also if kv is lost now");
 }
 
 /// Many more rows come than memory holds, and no file can be written. Gives them.

@@ -419,7 +419,8 @@ fn owners_begin_anew_with_new_definitions_and_no_task_moves() {
     let asked = [world.define(), world.define()];
     world.pass(200);
     assert_eq!(world.answers[&asked[0]], MasterReply::Done);
-    world.pass(2_000);
+    // These nodes send no reports, so their partitions take turns.
+    world.pass(RENEWAL_PAUSES.as_i64());
     for (task, before) in before {
         let now = world.catalog.task(&task).expect("it stays");
         let is_new = now.epoch > before.epoch;
@@ -477,7 +478,7 @@ fn definitions_wait_for_kv_and_for_those_before() {
     let second = world.define();
     assert!(matches!(&world.answers[&second], MasterReply::Refused { reason } if reason.contains("still on its way")));
     world.ask(hold(Some(Mode::Normal)));
-    world.pass(2_000);
+    world.pass(RENEWAL_PAUSES.as_i64());
     assert!(!has_none(&world));
     world.assert_settled();
 }
@@ -537,7 +538,7 @@ proptest! {
             world.pass(then_ms);
         }
         world.loss = 0;
-        world.pass(20_000);
+        world.pass(20_000 + RENEWAL_PAUSES.as_i64());
         world.assert_settled();
     }
 }

@@ -42,7 +42,8 @@ pub struct ReadPatience {
 impl ReadPatience {
     /// `deadline`: the query's.
     pub fn new(deadline: Instant, settings: &Settings, is_of_document: bool) -> Self {
-        let (now, for_owner) = (instant(), settings.state_deadline.duration());
+        let now = instant();
+        let for_owner = settings.state_deadline.duration();
         // The other half is for the partitions that are read later.
         let busy_until = now + deadline.saturating_duration_since(now) / 2;
         // The waits of a document's queries would add up, just when a fault keeps the nodes busy.

@@ -5,6 +5,7 @@
 
 mod availability_log;
 mod backups;
+mod bucket_access;
 mod bucket_probe;
 mod captures;
 mod cluster;

@@ -18,14 +18,15 @@ use holdfast_net::link::{CallRefusal, CallRefusalKind, Handler, Peer, StreamRead
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::TierError;
-use holdfast_tiers::mq::s3::{LogBucket, LogOptions, S3Mq, SLOW_REQUEST};
+use holdfast_tiers::mq::s3::{LogBucket, LogOptions, S3Mq};
 use holdfast_tiers::remote::server::server_service::{LocalTiers, TierServer};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::bucket_probe::{BucketAccess, BucketProbe};
+use super::bucket_access::{BucketAccess, StorePace};
+use super::bucket_probe::BucketProbe;
 use super::embedded_tiers::EmbeddedTiers;
 use super::external::{AdapterDeps, External};
 use super::task_reports::TaskCondition;
@@ -89,7 +90,7 @@ impl StoreTask {
             thread: Arbiter::new(),
         });
         let running = task.clone();
-        let run = async move { futures::join!(running.follow(), running.probe.run(|| running.access_as_store())) };
+        let run = async move { futures::join!(running.follow(), running.probe.run(|| running.own_pace())) };
         task.thread.spawn_fn(move || drop(actix_rt::spawn(run)));
         task
     }
@@ -140,7 +141,7 @@ impl StoreTask {
 
     /// Tells the masters whether this node can be the store (design I16). `None`: that is not known.
     pub fn report(&self) -> Option<TierReport> {
-        let trouble = match (self.trouble(), self.access_as_store().unwrap_or_else(|| self.probe.access())) {
+        let trouble = match (self.trouble(), self.probe.access(self.own_pace())) {
             (Some(error), _) => Some(error.to_string()),
             (_, BucketAccess::Fails(reason)) => Some(reason),
             (_, BucketAccess::Works) => None,
@@ -150,11 +151,8 @@ impl StoreTask {
     }
 
     /// `None`: it is not open.
-    fn access_as_store(&self) -> Option<BucketAccess> {
-        Some(match self.open.borrow().as_ref()?.mq.is_slow() {
-            true => BucketAccess::Fails(format!("the bucket takes more than {} s", SLOW_REQUEST.as_secs())),
-            false => BucketAccess::Works,
-        })
+    fn own_pace(&self) -> Option<StorePace> {
+        Some(if self.open.borrow().as_ref()?.mq.is_slow() { StorePace::OwnSlow } else { StorePace::OwnInTime })
     }
 
     fn trouble(&self) -> Option<TierError> {

@@ -1,6 +1,6 @@
 //! Wrong clocks and cut links, in the controller's virtual time.
 
-use holdfast_model::report::{LEADERS, TierReport};
+use holdfast_model::report::{LEADERS, LOG_BUCKET, TierReport};
 
 use super::*;
 use crate::scheduler::controller_world::{PARTITIONS, Process, World};
@@ -122,6 +122,24 @@ fn i16_an_outage_of_the_tier_itself_moves_nothing() {
         world.pass(10_000);
     }
     assert_eq!(world.moves, moves);
+}
+
+#[test]
+fn i16_a_store_loses_its_tasks_for_a_bucket_that_it_alone_lacks_and_not_for_one_that_fails_again() {
+    let works = Some(None);
+    let (fails, unknown) = (Some(Some("it is slow")), None);
+    let mut world = cluster(&[0, 0, 0]);
+    let mut report = |of_store: Option<Option<&str>>, of_others, ms| {
+        for (number, said) in (0..).zip([of_store, of_others, of_others]) {
+            let report = said.map(|trouble| TierReport::further(Tier::Cold, LOG_BUCKET, trouble.map(str::to_owned)));
+            node(&mut world, number).other_tiers = Vec::from_iter(report);
+        }
+        world.pass(ms);
+        node(&mut world, 0).verdict.1.is_some()
+    };
+    assert!(!report(fails, unknown, 5_000) && !report(works, works, 3_000));
+    assert!(!report(fails, works, 1_500), "the others may notice it later");
+    assert!(report(fails, works, 2_000));
 }
 
 #[test]

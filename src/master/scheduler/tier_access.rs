@@ -26,12 +26,14 @@ struct Access {
     /// The first and the last failure since the tier last worked steadily. A node that reaches only some of its servers succeeds in
     /// between.
     failures_ms: Option<(i64, i64)>,
+    /// Since when every report has been a failure.
+    unbroken_ms: Option<i64>,
     is_cut_off: bool,
 }
 
 impl Access {
     fn new(since_ms: i64) -> Self {
-        Self { since_ms, failures_ms: None, is_cut_off: false }
+        Self { since_ms, failures_ms: None, unbroken_ms: None, is_cut_off: false }
     }
 
     fn works(&self, now_ms: i64) -> bool {
@@ -40,14 +42,22 @@ impl Access {
 
     fn observed(self, now_ms: i64, fails: bool) -> Self {
         match self.failures_ms {
-            before if fails => Self { failures_ms: Some((before.map_or(now_ms, |(first, _)| first), now_ms)), ..self },
-            Some((_, last_ms)) if now_ms - last_ms < STEADY_MS => self,
+            before if fails => Self {
+                failures_ms: Some((before.map_or(now_ms, |(first, _)| first), now_ms)),
+                unbroken_ms: self.unbroken_ms.or(Some(now_ms)),
+                ..self
+            },
+            Some((_, last_ms)) if now_ms - last_ms < STEADY_MS => Self { unbroken_ms: None, ..self },
             _ => Self::new(self.since_ms),
         }
     }
 
     fn keeps_failing(&self, now_ms: i64) -> bool {
         self.failures_ms.is_some_and(|(first_ms, last_ms)| last_ms == now_ms && now_ms - first_ms >= FAILING_MS)
+    }
+
+    fn fails_without_break(&self, now_ms: i64) -> bool {
+        self.unbroken_ms.is_some_and(|first_ms| now_ms - first_ms >= FAILING_MS)
     }
 }
 
@@ -74,7 +84,10 @@ impl TierAccess {
             // mq counts even while it is degraded: one broken link leaves two of three machines without a broker each.
             let is_in_use = *tier == Tier::Mq || catalog.tier(*tier).mode == Mode::Normal;
             let works_for_others = working.contains(tier) && is_in_use;
-            access.is_cut_off |= access.keeps_failing(now_ms) && works_for_others;
+            // Only the store reports a slow bucket. So the others have no earlier failure that would count against them, too.
+            let fails =
+                if *tier == Tier::Cold { access.fails_without_break(now_ms) } else { access.keeps_failing(now_ms) };
+            access.is_cut_off |= fails && works_for_others;
         }
     }
 

@@ -18,7 +18,8 @@ use crate::mq::Offset;
 
 const FOLDER: &str = "log";
 const ID_FILE: &str = "id";
-const PROBE_FILE: &str = "probe";
+/// Google's store takes one write a second for each name.
+const PROBE_FILES: u64 = 16;
 /// The former store may still write.
 const FENCE_ATTEMPTS: usize = 16;
 const REMOVALS_AT_ONCE: usize = 8;
@@ -89,8 +90,8 @@ impl LogBucket {
     }
 
     /// Writes an empty object beside the log.
-    pub async fn probe_writing(&self) -> Result<(), TierError> {
-        self.files.put(PROBE_FILE, Bytes::new()).await.map_err(of_mq)
+    pub async fn probe_writing(&self, turn: u64) -> Result<(), TierError> {
+        self.files.put(&format!("probe-{}", turn % PROBE_FILES), Bytes::new()).await.map_err(of_mq)
     }
 
     /// Writes a fence behind the newest object.

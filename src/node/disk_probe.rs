@@ -14,9 +14,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 const FILE: &str = "disk-probe";
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The write only goes to the page cache. A disk that blocks it for so long hangs.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The write only goes to the page cache. A disk that blocks it for so long stops the tasks for as long as a lost node would.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// With less, a tiny file may fit, and no other.
 const LEAST_FREE_BYTES: u64 = 16 << 20;
 

@@ -1,4 +1,4 @@
-//! Decides which nodes should not work in which roles: their clock is off, their disk is full, or they are cut off from a tier or one
+//! Decides which nodes should not work in which roles: their clock is off, their disk is full or hangs, or they are cut off from a tier or one
 //! of its servers. A node that is cut off from a source is unfit for that source alone. Pure.
 //!
 //! Invariant: tasks and clients are sent away from a node only if a fit one can take them. The exception is a clock that is far off
@@ -175,7 +175,9 @@ fn describe(node: &NodeName, endpoint: &Endpoint) -> String {
         Endpoint::Server { tier, .. } => format!("a server of {} (`holdfast status -o json` names it)", tier.name()),
         Endpoint::Source(source) => format!("the source {source}"),
         Endpoint::Disk => {
-            return format!("{node} cannot write to its data folder: free space there, or replace the disk");
+            return format!(
+                "{node} cannot write to its data folder, or only slowly: free space there, or replace the disk"
+            );
         }
     };
     format!("{node} cannot reach {what}, and others can: check its network and its login")

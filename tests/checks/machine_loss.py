@@ -21,6 +21,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -98,7 +99,7 @@ class Run:
         self.marketplace.writer.start()
         self.load.start_asking()
         # By kind: the longest time without rows or fresh answers, in each fault.
-        self.gaps: dict[str, list[float]] = {kind: [] for kind in options.faults}
+        self.gaps: dict[str, list[float]] = defaultdict(list)
         if options.keep:
             threading.Thread(target=self.record_outages, args=(folder / "outages.jsonl",), daemon=True).start()
 
@@ -194,6 +195,8 @@ class Run:
         self.sellers.start()
         time.sleep(CALM_SECONDS)
         end, kinds = time.time() + 60 * self.options.minutes, list[str]()
+        while self.cluster.not_upgraded:
+            self.one_fault("restart")
         while time.time() < end and not self.load.wrong and not self.sellers.wrong:
             kinds = kinds or random.sample(self.options.faults, len(self.options.faults))
             self.one_fault(kinds.pop())
@@ -245,6 +248,7 @@ def in_namespaces() -> int:
 def main() -> None:
     parser, kinds = argparse.ArgumentParser(description=__doc__), [*FAULTS, *BUCKET_FAULTS, *PLANNED_CHANGES]
     parser.add_argument("binary", nargs="?", type=Path, default=RELEASE_BINARY)
+    parser.add_argument("--upgrade-from", type=Path, help="an earlier program; its upgrade is the first planned change")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--items", type=int, default=1_000_000, help="of the marketplace's last year")
     parser.add_argument("--partitions", type=int, default=16)

@@ -36,6 +36,7 @@ class Cluster:
         self.spare = Machine(SPARE, options.namespaces, folder, self.start_node)
         self.balancer = Balancer([client(it).address for it in self.machines], load.TIMEOUT)
         self.secret_steps = dict.fromkeys(self.machines, 0)
+        self.not_upgraded = set(self.machines) if options.upgrade_from else set()
         self.has_services = False
 
     def start(self, ending: ExitStack) -> None:
@@ -74,7 +75,8 @@ secret = "{JWT_SECRET}"
         roles += ["master"] * (machine is not self.spare) + ["store"] * (not self.options.large)
         config = self.configure(machine.name, self.secret_steps.get(machine, max(self.secret_steps.values())))
         flags = ["--name", machine.name, "--listen", f"{machine.host}:7071", "--http", f"{machine.host}:7070"]
-        node = [self.options.binary.resolve(), "node", "--role", ",".join(roles), "--config", config, *flags]
+        binary = self.options.upgrade_from if machine in self.not_upgraded else self.options.binary
+        node = [binary.resolve(), "node", "--role", ",".join(roles), "--config", config, *flags]
         machine.spawn("node", *machine.with_own_clock(), *node)
 
     def service_trouble(self) -> str | None:
@@ -99,12 +101,13 @@ secret = "{JWT_SECRET}"
         wait(f"{machine.name} to be ready", trouble, PATIENCE, 0.2)
 
     def restart(self) -> None:
-        """One node, as in an upgrade. It takes its next step in the rotation of the cluster's secret."""
+        """One node, with the new program. It takes its next step in the rotation of the cluster's secret."""
         machine = min(self.machines, key=lambda it: self.secret_steps[it])
         backend = self.balancer.backends[self.machines.index(machine)]
         backend.take_out()
         machine.stop_node(PATIENCE)
         self.secret_steps[machine] += 1
+        self.not_upgraded.discard(machine)
         self.start_node(machine)
         self.wait_ready(machine)
         backend.is_in_use = True

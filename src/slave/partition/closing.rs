@@ -27,7 +27,7 @@ const GROWTH: usize = 8;
 const GROWTH_PER_RETURNED: usize = 4;
 /// In a large load only a few partitions count at a time. So each may grow by so many times more, and writes fewer and larger files.
 const TURN_GROWTH: usize = 8;
-/// So long counting waits for days to leave memory.
+/// So long counting and new metrics wait for days to leave memory.
 const MOST_WAIT_MS: i64 = 10_000;
 /// The same in a large load. On a starved machine all partitions would else go on at once, and slow their writes further.
 const MOST_TURN_MS: i64 = 60_000;
@@ -48,8 +48,11 @@ pub struct Closing {
     returned_rows: usize,
     /// Memory has many days that are over, and sinks were not hurried yet.
     needs_room: bool,
-    /// It has far too many. Counting waits until they have left, or until this time.
+    /// It has far too many. What brings more waits until they have left, or until this time.
     full_until_ms: Option<i64>,
+    /// Since the last such wait. A few cannot be why memory is full, and to hold them up would only make answers older.
+    counted_rows: u64,
+    holds_backfill: bool,
     pub holds_counting: bool,
     /// Sinks whose next emission is to make room.
     hurried: [bool; SINKS.len()],
@@ -66,6 +69,10 @@ impl Closing {
         if sink == SinkName::Cold {
             self.returned_rows = 0;
         }
+    }
+
+    pub fn on_counted(&mut self, rows: u64) {
+        self.counted_rows = self.counted_rows.saturating_add(rows);
     }
 
     pub fn waits_for(&self, sink: SinkName) -> bool {
@@ -114,7 +121,7 @@ impl Partition {
 
     pub(super) fn closing_wake_ms(&self) -> Option<i64> {
         let removal_ms = self.removal.wake_ms(self.state.fold.removals.version());
-        let held_ms = self.closing.full_until_ms.filter(|_| self.closing.holds_counting);
+        let held_ms = self.closing.full_until_ms.filter(|_| self.closing.holds_backfill);
         removal_ms.into_iter().chain(held_ms).chain(self.state.closed.wake_ms(self.removed_keys().len())).min()
     }
 
@@ -230,16 +237,19 @@ impl Partition {
     /// Counting does not wait for a sink that has failed, and only once for one that hangs.
     fn update_hold(&mut self, now_ms: i64) {
         let can_write = self.may_emit() && self.sinks.iter().all(SinkWriter::is_owned);
+        let few_rows = self.rows_worth_a_file() as u64;
         let closing = &mut self.closing;
-        if !(closing.needs_room || closing.hurried.contains(&true) || self.state.closed.is_closing()) {
-            closing.full_until_ms = None;
+        let is_closing = closing.needs_room || closing.hurried.contains(&true) || self.state.closed.is_closing();
+        if closing.full_until_ms.take_if(|_| !is_closing).is_some() {
+            closing.counted_rows = 0;
         }
-        closing.holds_counting = can_write && closing.full_until_ms.is_some_and(|until_ms| now_ms < until_ms);
+        closing.holds_backfill = can_write && closing.full_until_ms.is_some_and(|until_ms| now_ms < until_ms);
+        closing.holds_counting = closing.holds_backfill && closing.counted_rows >= few_rows;
     }
 
     /// A new metric reads no more rows now.
     pub(super) fn is_making_room(&self) -> bool {
-        self.closing.holds_counting || self.state.closed.holds_counting()
+        self.closing.holds_backfill || self.state.closed.holds_counting()
     }
 
     /// Results that may leave memory, if they are worth a file: of one metric table, those that all sinks have.

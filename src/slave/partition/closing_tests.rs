@@ -567,6 +567,28 @@ fn declare_lost(world: &mut World, files: &[(Arc<str>, Bytes)]) {
 }
 
 #[test]
+fn a_backfill_that_fills_memory_holds_up_counting_only_after_more_than_a_few_rows() {
+    let (mut world, _) = with_closed_days();
+    world.pass(1_000);
+    let [.., changed, _] = changing();
+    world.define(&changed);
+    let is_full = (0..2_000).any(|_| {
+        world.now_ms += 1;
+        world.step(Input::Tick);
+        world.run(1);
+        world.owner.is_making_room()
+    });
+    assert!(is_full, "the backfill never fills memory");
+    let before = world.owner.rows_applied();
+    for _ in 0..2 {
+        world.push(&[Change::simple(1, 1)]);
+    }
+    assert_eq!(world.owner.rows_applied(), before + 1, "with so little memory, one row is a few");
+    (0..40).for_each(|_| world.pass(50));
+    assert_eq!((world.owner.rows_applied(), world.owner.quality_statement().missing), (before + 2, Vec::new()));
+}
+
+#[test]
 fn i10_a_new_metric_waits_for_damaged_files_and_names_them_until_they_are_whole() {
     let damages: [fn(&mut Vec<u8>); 3] = [|all| all[99] ^= 4, |all| all.truncate(all.len() / 2), |all| all.fill(0)];
     for damage in damages {

@@ -332,6 +332,7 @@ impl Partition {
                 Ok(None) => {}
                 Ok(Some(rows)) => {
                     self.uncollected |= rows > 0 || generation.is_gt();
+                    self.closing.on_counted(rows);
                     // Direct appends have no watermark, so it is unknown since when their rows wait.
                     let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
                     let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);

@@ -126,6 +126,11 @@ impl ChunkCommitter {
         self.committed_offset
     }
 
+    /// False until the first head has come.
+    pub fn knows_offset(&self) -> bool {
+        self.head_read_ms.is_some()
+    }
+
     /// When kv, or its stand-in, last showed that it has the committed offset; `None`: kv was switched since.
     pub fn head_read_ms(&self) -> Option<i64> {
         self.head_read_ms.filter(|_| self.baseline.has_read_head())

@@ -74,6 +74,8 @@ pub struct PartitionGate {
     direct_requests: BTreeMap<CallerId, i64>,
     /// Where mq ends, from reads and acknowledgements.
     mq_end: Offset,
+    /// Of the first batch that mq has acknowledged to this gate.
+    first_offset: Option<Offset>,
     counted: GateCounters,
     /// Is kv replaced by its stand-in? Then nothing shows what kv has.
     is_bypassed: bool,
@@ -107,6 +109,7 @@ impl PartitionGate {
             pending_count: 0,
             direct_requests: BTreeMap::new(),
             mq_end: 0,
+            first_offset: None,
             counted: GateCounters::default(),
             is_bypassed: false,
             stopping: false,
@@ -189,8 +192,10 @@ impl PartitionGate {
         self.backpressure.pause_ms()
     }
 
+    /// Until kv has said its offset, only this gate's own batches are known to wait.
     fn lag_batches(&self) -> u64 {
-        self.mq_end.saturating_sub(self.committer.committed_offset())
+        let own = self.first_offset.filter(|_| !self.committer.knows_offset());
+        self.mq_end.saturating_sub(own.unwrap_or_else(|| self.committer.committed_offset()))
     }
 
     /// mq counts batches. The number of changes in them is estimated from the batches committed so far, and exact when none are left.

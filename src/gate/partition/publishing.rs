@@ -160,6 +160,7 @@ impl PartitionGate {
         match result {
             Ok(offset) => {
                 self.mq_end = self.mq_end.max(offset + 1);
+                self.first_offset.get_or_insert(offset);
                 let was_mq_down = self.outbox.is_mq_down();
                 self.direct_delay.mq_accepted();
                 self.outbox.mq_accepted(now_ms, id, offset);

@@ -485,6 +485,20 @@ fn i6_requests_beyond_the_limits_are_refused() {
 }
 
 #[test]
+fn i6_until_it_has_kvs_head_a_new_gate_takes_only_its_own_batches_for_the_backlog() {
+    let mut gate = gate(Settings { backlog_batches: 3, ..Settings::for_tests() });
+    gate.step(0, Input::Start);
+    for id in 1..=3 {
+        let ticket = ticket(&gate.step(0, Input::Ingest(id, offer(None, 1))));
+        gate.step(0, Input::Published(ticket, Ok(1_000 + id)));
+    }
+    let full = Err(IngestError::Backlog { batches: 3 });
+    assert_eq!(gate.step(0, Input::Ingest(4, offer(None, 1))), [Effect::Answer(4, full)]);
+    gate.step(0, Input::Committer(committer::Input::Head(Ok(Head { offset: 900, ..Head::default() }))));
+    assert_eq!(gate.report().mq_lag_batches, 104);
+}
+
+#[test]
 fn a_chunk_that_kv_has_is_pushed_and_reading_pauses_while_the_owner_takes_none() {
     let mut gate = drained(Settings::for_tests());
     let to_committer = |input| Input::Committer(input);

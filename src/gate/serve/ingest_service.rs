@@ -113,7 +113,8 @@ async fn ingest_here(
     partition: PartitionId,
     request: IngestRequest,
 ) -> Result<IngestAck, IngestRpcError> {
-    let Some(gate) = gates(partition) else {
+    // A gate that has ended is listed a moment longer. It gets nothing, so the next one may.
+    let Some(gate) = gates(partition).filter(Addr::connected) else {
         return Err(IngestRpcError::NotRouted("it is being started, or has moved to another node".into()));
     };
     match gate.send(request).await {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::lying_store::{DENIAL, LyingStore};
+use crate::lying_store::{DENIAL, LyingStore, names_archive_file};
 use crate::merchants::{ask, claims, jwt_config, load, signed};
 use crate::mysql::eventually;
 use crate::sandbox::Sandbox;
@@ -57,12 +57,13 @@ fn a_buckets_refusal_reaches_only_operators_and_without_credentials() {
         Sandbox::new(&jwt_config(&format!("{TABLE}{}[alerts]\nwebhook = '{webhook}/'", proxy.as_cold_tier(FOLDER))));
     let running = sandbox.start();
     load(&running, orders(3_000));
-    let has_file = |put: &String| put.contains("/archive/") && put.contains(".parquet");
     eventually("the rows are in the bucket", || {
-        proxy.puts.lock().expect("no panic").iter().any(has_file).then_some(())
+        proxy.puts.lock().expect("no panic").iter().any(|put| names_archive_file(put)).then_some(())
     });
     // It saves its state, so the next process has the rows only there.
     assert!(running.terminate(Duration::from_secs(120)).success());
+    // Otherwise it may have copied them to its disk by the time that it is ready.
+    proxy.is_denying_archive.store(true, Ordering::Relaxed);
     let running = sandbox.start();
     proxy.is_denying.store(true, Ordering::Relaxed);
 
@@ -97,6 +98,7 @@ fn a_buckets_refusal_reaches_only_operators_and_without_credentials() {
 
     let cluster = get(&admin, "/api/v1/cluster");
     proxy.is_denying.store(false, Ordering::Relaxed);
+    proxy.is_denying_archive.store(false, Ordering::Relaxed);
     running.terminate(Duration::from_secs(120));
     let log = std::fs::read_to_string(sandbox.path("holdfast.log")).expect("the log is there");
     for text in [for_operator, status, cluster, log] {

@@ -20,6 +20,8 @@ pub struct LyingStore {
     pub is_lying: AtomicBool,
     /// Its errors then repeat the request's credentials, as Amazon's do.
     pub is_denying: AtomicBool,
+    /// The same for the archive's files alone.
+    pub is_denying_archive: AtomicBool,
     /// Puts and removals that came meanwhile.
     pub writes: AtomicU64,
     /// The first line of each put.
@@ -53,7 +55,9 @@ impl LyingStore {
 
     fn serve(&self, mut client: TcpStream, server: &str) -> Result<()> {
         let request = read_request(&client)?;
-        if self.is_denying.load(Ordering::Relaxed) {
+        let is_for_archive = request.lines().next().transpose()?.is_some_and(|line| names_archive_file(&line));
+        if self.is_denying.load(Ordering::Relaxed) || is_for_archive && self.is_denying_archive.load(Ordering::Relaxed)
+        {
             let text = String::from_utf8_lossy(&request);
             let signed = text.lines().find(|line| line.starts_with("authorization: ")).unwrap_or_default();
             let body =
@@ -85,6 +89,10 @@ impl LyingStore {
             _ => client.write_all(&carry_out()?),
         }
     }
+}
+
+pub fn names_archive_file(request_line: &str) -> bool {
+    request_line.contains("/archive/") && request_line.contains(".parquet")
 }
 
 /// One request, after whose answer the server closes the connection.

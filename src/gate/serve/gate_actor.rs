@@ -65,6 +65,15 @@ impl Message for IngestRequest {
     type Result = Result<IngestAck, IngestError>;
 }
 
+/// For a sender that must know whether a gate which ends without an answer has seen the request.
+#[derive(Message)]
+#[rtype(result = "IngestResult")]
+pub struct TrackedIngest {
+    pub request: IngestRequest,
+    /// Dropped unused if the request is still in the mailbox then.
+    pub received: oneshot::Sender<()>,
+}
+
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "GateReport")]
 pub struct ObserveGate;
@@ -423,6 +432,16 @@ impl Handler<IngestRequest> for GateActor {
             }
             Ok(ack)
         })
+    }
+}
+
+impl Handler<TrackedIngest> for GateActor {
+    type Result = ResponseFuture<IngestResult>;
+
+    fn handle(&mut self, TrackedIngest { request, received }: TrackedIngest, ctx: &mut Context<Self>) -> Self::Result {
+        // The caller may have given up; ignore the error.
+        let _ = received.send(());
+        self.handle(request, ctx)
     }
 }
 

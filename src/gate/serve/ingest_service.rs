@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use futures::FutureExt;
+use futures::channel::oneshot;
 use holdfast_model::id::PartitionId;
 use holdfast_model::task::Task;
 use holdfast_model::units::Millis;
@@ -20,7 +21,7 @@ use holdfast_runtime::backoff::Backoff;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::present_catalog::PresentCatalog;
 
-use super::gate_actor::{GateActor, IngestAck, IngestRequest};
+use super::gate_actor::{GateActor, IngestAck, IngestRequest, TrackedIngest};
 use super::ingest_rpc::{self, IngestRpcError, RemoteIngest};
 
 /// Finds the gate of a partition; `None`: it is on another node, or is being restarted.
@@ -113,12 +114,13 @@ async fn ingest_here(
     partition: PartitionId,
     request: IngestRequest,
 ) -> Result<IngestAck, IngestRpcError> {
-    // A gate that has ended is listed a moment longer. It gets nothing, so the next one may.
-    let Some(gate) = gates(partition).filter(Addr::connected) else {
+    let Some(gate) = gates(partition) else {
         return Err(IngestRpcError::NotRouted("it is being started, or has moved to another node".into()));
     };
-    match gate.send(request).await {
+    let (received, was_received) = oneshot::channel();
+    match gate.send(TrackedIngest { request, received }).await {
         Ok(result) => result.map_err(IngestRpcError::of),
+        Err(_) if was_received.await.is_err() => Err(IngestRpcError::NotRouted("it has just ended".into())),
         Err(error) => Err(IngestRpcError::ConnectionLost(format!("the partition's gate ended: {error}"))),
     }
 }

@@ -173,6 +173,20 @@ async fn rows_follow_a_partition_that_moves() {
 }
 
 #[actix::test]
+async fn rows_that_are_in_the_mailbox_when_a_gate_ends_may_go_to_the_next_one() {
+    let stage = stage(Millis(5_000)).await;
+    let gate = stage.gates[0].get().expect("it was started").clone();
+    gate.try_send(super::super::gate_actor::StopGate { is_replaced: true }).expect("there is room");
+    let gates: GateLookup = Arc::new(move |_| Some(gate.clone()));
+    // The second time, the gate has ended before.
+    for _ in 0..2 {
+        let failed = ingest_here(&gates, HERE, rows(None, 1)).await;
+        assert!(matches!(failed, Err(IngestRpcError::NotRouted(_))), "{failed:?}");
+    }
+    assert!(stage.batches().await.is_empty());
+}
+
+#[actix::test]
 async fn when_a_gate_is_lost_midway_only_rows_with_a_key_are_offered_again() {
     let stage = stage(Millis(5_000)).await;
     stage.offers.ingest(HERE, &rows(None, 1)).await.expect("b has it");

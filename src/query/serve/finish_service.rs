@@ -37,9 +37,20 @@ use crate::subscriptions::Reads;
 /// A directory arrives within milliseconds, unless this node has lost the masters.
 const DIRECTORY_PATIENCE: Duration = Duration::from_secs(1);
 const DIRECTORY_POLL: Duration = Duration::from_millis(5);
-/// So long a query that requires consistency is repeated.
+/// So long a query that requires consistency is repeated, if no task gets a new owner.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
 const COMMIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Resolves after the first `period` in which no task got a new owner. A partition that restarts will show a commit again soon.
+async fn without_new_owner(period: Duration, newest_epoch: impl Fn() -> Epoch) {
+    loop {
+        let known = newest_epoch();
+        sleep(period).await;
+        if newest_epoch() == known {
+            return;
+        }
+    }
+}
 
 /// The rows, and their quality as the caller may know it.
 #[derive(Debug)]
@@ -199,7 +210,7 @@ impl QueryService {
         // The next run needs it.
         first.share = None;
         let request = QueryRequest { document: None, ..request };
-        let until = self.end_of_waits(started).min(instant() + started.at.elapsed() + COMMIT_PATIENCE);
+        let given_up = without_new_owner(started.at.elapsed() + COMMIT_PATIENCE, || (self.newest_epoch)());
         let repeat = async {
             loop {
                 let draft = self
@@ -212,7 +223,10 @@ impl QueryService {
                 sleep(COMMIT_PAUSE).await;
             }
         };
-        timeout_at(until.into(), repeat).await.ok().flatten().unwrap_or(first)
+        tokio::select! {
+            draft = timeout_at(self.end_of_waits(started).into(), repeat) => draft.ok().flatten().unwrap_or(first),
+            () = given_up => first,
+        }
     }
 
     /// Runs a query until it has an answer by the definitions in force. The deadline ends that.
@@ -291,6 +305,20 @@ impl QueryService {
                     .record(started.now_ms, AnsweredQuery { caller, form, text, days, took, read_bytes, is_exact });
             }
             return Ok(result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_consistent_query_is_tried_longer_only_while_tasks_get_new_owners() {
+        for (moving_seconds, tried_seconds) in [(0, 3), (2, 6), (4, 9)] {
+            let began = tokio::time::Instant::now();
+            without_new_owner(COMMIT_PATIENCE, || began.elapsed().as_secs().min(moving_seconds)).await;
+            assert_eq!(began.elapsed().as_secs(), tried_seconds);
         }
     }
 }

@@ -3,7 +3,7 @@ use holdfast_model::definition_set::RENEWAL_PAUSES;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_model::incident::IncidentKind;
 use holdfast_model::mode::{Mode, Tier};
-use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::report::{LOG_BUCKET, TaskReport, TaskState, TierReport};
 use holdfast_model::task::SourceOrder;
 use holdfast_net::control::MasterRequest;
 use proptest::prelude::*;
@@ -436,6 +436,11 @@ fn renewal_ms(new_metric_blocks: u64) -> i64 {
 }
 
 fn renewal_ms_with(change: impl Fn(TaskReport) -> TaskReport) -> i64 {
+    renewal_ms_beside(&[], change)
+}
+
+/// `tiers`: what each node says of them meanwhile.
+fn renewal_ms_beside(tiers: &[TierReport], change: impl Fn(TaskReport) -> TaskReport) -> i64 {
     let mut world = cluster(3);
     let began_ms = world.now_ms;
     world.define();
@@ -446,7 +451,7 @@ fn renewal_ms_with(change: impl Fn(TaskReport) -> TaskReport) -> i64 {
         for number in 0..3 {
             let own = world.catalog.tasks().filter(|(_, now)| now.owner == Some(name(number)));
             let tasks = own.map(|(task, now)| change(running(task.clone(), now.epoch)));
-            let report = NodeReport { tasks: tasks.collect(), ..NodeReport::default() };
+            let report = NodeReport { tasks: tasks.collect(), tiers: tiers.to_vec(), ..NodeReport::default() };
             send_report(&mut world, number, report);
         }
         world.pass(100);
@@ -462,6 +467,13 @@ fn partitions_take_turns_with_new_definitions_only_if_those_give_them_much_to_wr
     assert!((15_000..=RENEWAL_PAUSES.as_i64()).contains(&renewal_ms(u64::MAX)));
     let is_slow = |report| TaskReport { building: [("new_day".to_owned(), (0, 9))].into(), ..report };
     assert!(renewal_ms_with(is_slow) >= pauses * 900, "nobody knows yet how much it is");
+}
+
+#[test]
+fn partitions_put_off_their_restarts_while_the_bucket_is_slow_but_not_for_ever() {
+    let bucket = |trouble: Option<&str>| [TierReport::further(Tier::Cold, LOG_BUCKET, trouble.map(String::from))];
+    assert!(renewal_ms_beside(&bucket(None), |report| report) < 1_000);
+    assert!((30_000..32_000).contains(&renewal_ms_beside(&bucket(Some("it is slow")), |report| report)));
 }
 
 #[test]

@@ -273,6 +273,10 @@ impl Controller {
         if group.catalog.tier(Tier::Kv).mode != Mode::Normal {
             return;
         }
+        let tiers = self.sessions.reports(now_ms, group.catalog).flat_map(|(_, report, _)| &report.tiers);
+        if self.renewals.waits_for_tiers(now_ms, since, tiers) {
+            return;
+        }
         for (task, now) in outdated(group) {
             let is_moving = self.handovers.contains(task) || moves.iter().any(|step| step.task == *task);
             let is_busy = |owner: &&NodeName| self.handovers.count(owner) >= RENEWALS;

@@ -4,10 +4,12 @@
 //! So the size of the first results decides the pause between the others. Until one is known, it is taken to be large.
 //!
 //! Invariant: the pauses of one change add up to `RENEWAL_PAUSES` at most. A change that computes little has only the first.
+//! Failing tiers add `FAILURE_WAIT_MS` at most.
 
 use holdfast_model::definition_set::RENEWAL_PAUSES;
 use holdfast_model::id::Epoch;
-use holdfast_model::report::{TaskReport, TaskState};
+use holdfast_model::mode::Tier;
+use holdfast_model::report::{LOG_BUCKET, TaskReport, TaskState, TierReport};
 
 /// Until a partition has computed all that is new.
 const UNMEASURED_PAUSE_MS: i64 = 1_000;
@@ -15,6 +17,8 @@ const UNMEASURED_PAUSE_MS: i64 = 1_000;
 const BLOCKS_PER_MS: u64 = 25;
 /// A shorter pause is not worth restarting one partition at a time.
 const LEAST_PAUSE_MS: i64 = 100;
+/// Counted from a change's first restart. A longer failure must not keep new definitions out.
+const FAILURE_WAIT_MS: i64 = 30_000;
 
 #[derive(Debug, Default)]
 pub struct RenewalPace(Option<LastRestart>);
@@ -25,6 +29,8 @@ struct LastRestart {
     since: Epoch,
     /// Unix milliseconds.
     at_ms: i64,
+    /// Likewise, of the first restart for these definitions.
+    first_ms: i64,
 }
 
 impl RenewalPace {
@@ -40,8 +46,22 @@ impl RenewalPace {
         wanted_ms < LEAST_PAUSE_MS || !(0..pause_ms).contains(&(now_ms - last.at_ms))
     }
 
+    /// A running owner answers without kv and the bucket. One that restarts needs both first. `tiers`: what all nodes report.
+    pub fn waits_for_tiers<'a>(
+        &self,
+        now_ms: i64,
+        since: Epoch,
+        mut tiers: impl Iterator<Item = &'a TierReport>,
+    ) -> bool {
+        let may_wait =
+            |last: LastRestart| last.since == since && (0..FAILURE_WAIT_MS).contains(&(now_ms - last.first_ms));
+        self.0.is_some_and(may_wait)
+            && tiers.any(|it| it.trouble.is_some() && (it.tier == Tier::Kv || it.kind == LOG_BUCKET))
+    }
+
     /// A partition begins its restart.
     pub fn on_begun(&mut self, now_ms: i64, since: Epoch) {
-        self.0 = Some(LastRestart { since, at_ms: now_ms });
+        let first_ms = self.0.filter(|last| last.since == since).map_or(now_ms, |last| last.first_ms);
+        self.0 = Some(LastRestart { since, at_ms: now_ms, first_ms });
     }
 }

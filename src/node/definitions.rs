@@ -94,10 +94,12 @@ impl NodeDefinitions {
                 matches!(task, Task::Compute(_)) && now.owner.is_some() && now.epoch < definitions.since
             };
             let is_everywhere = !directory.tasks.iter().any(is_outdated);
-            let was_everywhere = std::mem::replace(&mut lock(&self.in_force).is_everywhere, is_everywhere);
+            let was_everywhere = lock(&self.in_force).is_everywhere;
             if is_everywhere && !was_everywhere {
                 self.take_rows();
             }
+            // Only now, since `apply` ends with this. Its caller's next rows must not have their new columns ignored.
+            lock(&self.in_force).is_everywhere = is_everywhere;
         }
         let newest = directory.tasks.iter().map(|(_, assignment)| assignment.epoch).max();
         let newest = newest.map_or(0, |epoch| ActorEpoch::new(epoch + 1, 0).number() - 1);

@@ -98,7 +98,7 @@ impl NodeDefinitions {
             if is_everywhere && !was_everywhere {
                 self.take_rows();
             }
-            // Only now, since `apply` ends with this. Its caller's next rows must not have their new columns ignored.
+            // `apply` returns once this is set. If it were set earlier, the client's next request could have its new columns ignored.
             lock(&self.in_force).is_everywhere = is_everywhere;
         }
         let newest = directory.tasks.iter().map(|(_, assignment)| assignment.epoch).max();

@@ -14,8 +14,8 @@ use super::joining_service::HeldRuns;
 use super::parts_service::CaptureParts;
 use crate::checkpoint::{Checkpoint, JoinRuns};
 
-/// A node that loses the bucket soon loses its sources, too. For a successor, this much more of the log is far less than whole
-/// tables. But the database keeps its log meanwhile.
+/// How long checkpoints wait for a failing copy. If the source moves meanwhile, its next owner replays this much of the log instead
+/// of reading whole tables. The wait is limited because the database must retain its log from the saved checkpoint on.
 const MOST_DELAY: Duration = Duration::from_secs(60);
 
 struct CopyState {

@@ -29,7 +29,7 @@ struct LastRestart {
     since: Epoch,
     /// Unix milliseconds.
     at_ms: i64,
-    /// Likewise, of the first restart for these definitions.
+    /// When the first partition restarted for these definitions, Unix milliseconds.
     first_ms: i64,
 }
 

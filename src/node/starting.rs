@@ -441,7 +441,8 @@ impl StartingNode {
                 partitions: self.config.cluster.partitions,
                 memory_bytes: self.config.slave.standby_memory.bytes() / 4,
             };
-            tasks.push(actix_web::rt::spawn(roles.states.standby.clone().follow(parts, router.clone())));
+            let follow = roles.states.standby.clone().follow(parts, roles.states.clone(), router.clone());
+            tasks.push(actix_web::rt::spawn(follow));
         }
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());

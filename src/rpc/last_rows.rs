@@ -74,8 +74,9 @@ impl RememberedRows {
         self.waiting(partition).map(EncodedRows::digest).collect()
     }
 
-    pub fn bytes(&self) -> usize {
-        self.0.keys().flat_map(|partition| self.waiting(*partition)).map(EncodedRows::bytes).sum()
+    pub fn bytes_without(&self, is_left_out: impl Fn(PartitionId) -> bool) -> usize {
+        let counted = self.0.keys().filter(|partition| !is_left_out(**partition));
+        counted.flat_map(|partition| self.waiting(*partition)).map(EncodedRows::bytes).sum()
     }
 
     /// `updates`: one for each table of the catalog, in their order.
@@ -133,10 +134,11 @@ mod tests {
             last.update(&context, HERE, vec![update]);
             assert_eq!(last.get(&context, HERE, table).map(|it| it.waiting), Some(archived(bodies).waiting));
         }
+        assert!(last.bytes_without(|_| false) > 0 && last.bytes_without(|partition| partition == HERE) == 0);
         assert!(last.get(&RowsContext { now: now + KEPT, ..context }, HERE, table).is_none());
         let after_deletion = RowsContext { deleted_keys: &[Key::int(7)].into(), ..context };
         assert!(last.get(&after_deletion, HERE, table).is_none());
         last.forget_outdated(&after_deletion);
-        assert_eq!(last.bytes(), 0);
+        assert_eq!(last.bytes_without(|_| false), 0);
     }
 }

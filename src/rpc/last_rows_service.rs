@@ -1,4 +1,4 @@
-//! Keeps `RememberedRows` current on a standby, and reads them for queries while a partition moves to its next owner.
+//! Keeps `RememberedRows` current on the nodes of a standby and its owner, and reads them for queries while a partition moves to its next owner.
 //!
 //! Invariant: nothing is asked before cluster version 6. A query waits for one deadline at most.
 
@@ -41,7 +41,7 @@ impl Rpc for FollowRowsRpc {
     type Reply = FollowedRows;
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct FollowRows {
     partition: PartitionId,
     tables: Vec<Arc<str>>,
@@ -102,47 +102,57 @@ impl StandbyRows {
     }
 
     /// For as long as the node runs.
-    pub async fn follow(self: Arc<Self>, parts: StandbyRowsParts, router: TaskRouter) {
+    pub async fn follow(self: Arc<Self>, parts: StandbyRowsParts, states: LocalStates, router: TaskRouter) {
         let parts = self.parts.get_or_init(|| parts);
         loop {
             sleep(PAUSE).await;
             self.with(RememberedRows::forget_outdated);
             let directory = router.directories.borrow().clone();
+            let is_own = |partition| {
+                let assignment = directory_lookup::assignment(&directory, &Task::Compute(partition));
+                assignment.is_some_and(|it| it.owner.as_ref() == Some(&router.me))
+            };
+            // Rows of its own partitions share their memory with the owners.
+            let has_room = || lock(&self.last).bytes_without(is_own) < parts.memory_bytes;
             for (task, assignment) in directory.tasks.iter().filter(|_| directory.cluster_version.has_sections()) {
+                // The owner's node remembers, too: the standby may be lost just while the partition restarts.
                 if let Task::Compute(partition) = task
-                    && assignment.standby.as_ref() == Some(&router.me)
-                    && lock(&self.last).bytes() < parts.memory_bytes
+                    && let Some(standby) = &assignment.standby
+                    && (is_own(*partition) || *standby == router.me && has_room())
                 {
-                    self.follow_one(parts, &router, *partition).await;
+                    self.follow_one(parts, &states, &router, *partition).await;
                 }
             }
         }
     }
 
-    async fn follow_one(&self, parts: &StandbyRowsParts, router: &TaskRouter, partition: PartitionId) {
+    async fn follow_one(
+        &self,
+        parts: &StandbyRowsParts,
+        states: &LocalStates,
+        router: &TaskRouter,
+        partition: PartitionId,
+    ) {
         let (catalog, known) = (parts.catalog.now(), lock(&self.last).digests(partition));
         let request =
-            || FollowRows { partition, tables: catalog.tables().iter().map(|it| it.name.clone()).collect(), known };
-        let (task, local) = (Task::Compute(partition), async { FollowedRows(None) });
+            FollowRows { partition, tables: catalog.tables().iter().map(|it| it.name.clone()).collect(), known };
+        let (task, local) = (Task::Compute(partition), owners_rows(states.clone(), request.clone()));
         if let Ok(FollowedRows(Some(updates))) =
-            router.read_owner::<FollowRowsRpc>(&task, request, local, CALL_TIMEOUT).await
+            router.read_owner::<FollowRowsRpc>(&task, || request, local, CALL_TIMEOUT).await
         {
             self.with(|last, context| last.update(&RowsContext { catalog: &catalog, ..*context }, partition, updates));
         }
     }
 }
 
+async fn owners_rows(owners: LocalStates, FollowRows { partition, tables, known }: FollowRows) -> FollowedRows {
+    let moment = owners.moment(ReadMoment { partition, query: MomentQuery { tables, ..MomentQuery::default() } }).await;
+    FollowedRows(moment.ok().map(|it| it.archives.into_iter().map(|it| RowsUpdate::new(it, &known)).collect()))
+}
+
 pub fn handlers(states: &LocalStates) -> [(u16, Arc<dyn Handler>); 2] {
     let (owners, standby) = (states.clone(), states.standby.clone());
-    let follow = rpc::serve::<FollowRowsRpc>(move |FollowRows { partition, tables, known }| {
-        let owners = owners.clone();
-        async move {
-            let moment =
-                owners.moment(ReadMoment { partition, query: MomentQuery { tables, ..MomentQuery::default() } }).await;
-            FollowedRows(moment.ok().map(|it| it.archives.into_iter().map(|it| RowsUpdate::new(it, &known)).collect()))
-        }
-        .boxed()
-    });
+    let follow = rpc::serve::<FollowRowsRpc>(move |request| owners_rows(owners.clone(), request).boxed());
     let last = rpc::serve::<LastRowsRpc>(move |asked| std::future::ready(standby.get(&asked)).boxed());
     [(service::FOLLOW_ROWS, follow), (service::LAST_ROWS, last)]
 }
@@ -156,7 +166,7 @@ pub(crate) async fn read(
     let asked = AskLastRows { partition, table: table.clone() };
     let directory = states.router.directories.borrow().clone();
     let assignment = directory_lookup::assignment(&directory, &Task::Compute(partition));
-    // An owner that is being started was most likely the standby.
+    // An owner that is being started was most likely the standby, or the owner before.
     let nodes = assignment.into_iter().flat_map(|it| it.standby.iter().chain(&it.owner));
     let nodes = nodes.filter(|_| directory.cluster_version.has_sections());
     let next_owner = async {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use holdfast_model::commit::Commit;
 use holdfast_model::quality::Record;
-use holdfast_tiers::{SinkQuery, SinkRead};
+use holdfast_tiers::{SinkQuery, SinkRead, TierError};
+use tracing::debug;
 
 use super::blocks::ReadKey;
 use super::cold_reading::ColdAnswer;
@@ -19,14 +20,12 @@ impl BlockReader {
     pub async fn read_at(&self, key: &ReadKey, requirement: ReadRequirement, commit: Commit) -> Option<PartitionRead> {
         let (owners, partition) = (self.owners.at(commit), key.partition);
         let query = || SinkQuery { table: key.table, keys: key.keys.clone(), days: key.days.clone() };
-        let from_state = async { of_state(key, owners.read(partition, query(), None).await.ok()?) };
+        let log = |error: &TierError| debug!(%partition, %error, "cannot read at a commit");
+        let from_state = async { of_state(key, owners.read(partition, query(), None).await.inspect_err(log).ok()?) };
         let from_cold = async {
             let owners = (owners.clone(), self.settings.state_deadline);
-            of_current_cold(
-                key,
-                requirement,
-                self.read_cold(owners, partition, query(), requirement.columns).await.ok()?,
-            )
+            let cold = self.read_cold(owners, partition, query(), requirement.columns).await;
+            of_current_cold(key, requirement, cold.inspect_err(log).ok()?)
         };
         if requirement.is_broad { first_of(from_cold, from_state).await } else { first_of(from_state, from_cold).await }
     }

@@ -13,6 +13,7 @@ use holdfast_tiers::cold::{self, Cold, Columns};
 use holdfast_tiers::{OwnerReads, Sink, SinkQuery, TierError};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
+use tracing::debug;
 
 use super::blocks::{BlockOrigin, DecodedBlock, LocalBlocks, ReadKey};
 use super::cold_reading::{ColdAnswer, ColdReading, ColdStep};
@@ -130,7 +131,9 @@ impl BlockReader {
                     // Cold can answer without the owner, who may be gone.
                     ColdStep::AskOwner(query) => {
                         match timeout(patience.duration(), owners.changes_since_cold(partition, query)).await {
-                            Ok(changes) => reading.on_changes(changes),
+                            Ok(changes) => reading.on_changes(changes.inspect_err(|error| {
+                                debug!(%partition, %error, "the owner gives no changes since cold");
+                            })),
                             Err(_) => reading.on_timeout(),
                         }
                     }

@@ -14,6 +14,7 @@ use holdfast_model::id::PartitionId;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::SinkQuery;
+use tracing::debug;
 
 use super::bound_query_service::{BoundQuery, read_keys};
 use super::query_service::{QueryRequest, Started};
@@ -115,8 +116,11 @@ impl CommitChooser {
         let mut answers = stream::iter(partitions).map(ask).buffer_unordered(OWNERS_AT_ONCE);
         let (mut shared, mut as_of_ms) = (None, i64::MAX);
         while let Some(answer) = answers.next().await {
-            let record = answer.ok()?.record?;
-            let shown = ShownCommits::of(&record, source)?;
+            let record = answer.inspect_err(|error| debug!(%error, "an owner names no commit")).ok()?.record?;
+            let Some(shown) = ShownCommits::of(&record, source) else {
+                debug!(source, "an owner knows no commit yet");
+                return None;
+            };
             (shared, as_of_ms) = (Some(shown.shared_with(shared.unwrap_or(shown))?), as_of_ms.min(record.as_of_ms));
         }
         shared

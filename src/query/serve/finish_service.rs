@@ -37,7 +37,7 @@ use crate::subscriptions::Reads;
 /// A directory arrives within milliseconds, unless this node has lost the masters.
 const DIRECTORY_PATIENCE: Duration = Duration::from_secs(1);
 const DIRECTORY_POLL: Duration = Duration::from_millis(5);
-/// So long a query that requires consistency is repeated, if no task gets a new owner.
+/// So long a query is repeated while a partition knows no commit, if no task gets a new owner.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(3);
 const COMMIT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -210,7 +210,11 @@ impl QueryService {
         // The next run needs it.
         first.share = None;
         let request = QueryRequest { document: None, ..request };
-        let given_up = without_new_owner(started.at.elapsed() + COMMIT_PATIENCE, || (self.newest_epoch)());
+        // Unasked, consistency is not worth the wait for new owners.
+        let newest_epoch = || if request.requirement.consistent { (self.newest_epoch)() } else { 0 };
+        let given_up = without_new_owner(started.at.elapsed() + COMMIT_PATIENCE, newest_epoch);
+        // Partitions that know the source's commits will share one, once an owner that has just moved can answer.
+        let is_transient = matches!(first.quality.consistency, Consistency::Known { .. });
         let repeat = async {
             loop {
                 let draft = self
@@ -225,7 +229,7 @@ impl QueryService {
         };
         tokio::select! {
             draft = timeout_at(self.end_of_waits(started).into(), repeat) => draft.ok().flatten().unwrap_or(first),
-            () = given_up => first,
+            () = given_up, if !(is_transient && request.requirement.consistent) => first,
         }
     }
 

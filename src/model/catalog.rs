@@ -372,6 +372,10 @@ impl Catalog {
         &self.metric_tables
     }
 
+    pub fn staged_tables(&self) -> &[Arc<MetricTable>] {
+        &self.staged_tables
+    }
+
     /// Those in force, then the staged ones. Those of a metric follow one another.
     pub fn counted_tables(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
         self.metric_tables.iter().chain(&self.staged_tables)
@@ -379,10 +383,6 @@ impl Catalog {
 
     pub fn is_in_force(&self, id: MetricTableId) -> bool {
         self.metric_tables.iter().any(|table| table.id == id)
-    }
-
-    pub fn is_staged(&self, id: MetricTableId) -> bool {
-        self.staged_tables.iter().any(|table| table.id == id)
     }
 
     /// Is another definition of this metric on its way?

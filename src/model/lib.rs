@@ -66,6 +66,7 @@ pub mod rows;
 pub mod schema;
 pub mod split_rows;
 pub mod sql_error;
+pub mod staged_copy;
 pub mod store_claim;
 pub mod stored_meaning;
 pub mod suggestions;

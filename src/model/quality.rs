@@ -11,6 +11,7 @@ use super::id::{Epoch, Tip};
 use super::omitted_days::OmittedTable;
 use super::row_choice::RowChoices;
 use super::schema::Table;
+use super::staged_copy::StagedCopy;
 use super::zone_rules::RulesMark;
 
 /// The lower bits of a version's number count the emissions of one state; the upper bits count the owner's states.
@@ -54,6 +55,8 @@ pub struct Record {
     /// How many of the partition's keys its owner had deleted. Records without sections do not say.
     pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
+    /// Only cold has any.
+    pub staged_copies: Vec<StagedCopy>,
     /// The owner has undone later changes, to show an earlier commit.
     pub is_rolled_back: bool,
     /// Decides its stored form.

@@ -12,6 +12,7 @@ use holdfast::model::block::Day;
 use holdfast::model::catalog::Catalog;
 use holdfast::model::id::Tip;
 use holdfast::model::quality::Record;
+use holdfast::model::staged_copy;
 use holdfast::tiers::cold::cut_files::{CutFiles, PIECE_BYTES};
 use holdfast::tiers::cold::elasticsearch_documents::ElasticsearchDocuments;
 use holdfast::tiers::cold::file_store::FileStore;
@@ -28,7 +29,7 @@ use object_store::memory::InMemory;
 use tempfile::TempDir;
 
 use crate::cold_hbase::hbase;
-use crate::cold_owner::{Owner, Random, expected, metrics, query, read, shown};
+use crate::cold_owner::{Owner, Random, expected, metrics, query, read, shown, with_staged_copy};
 use crate::documents::engine;
 use crate::metric_rows::{GMV, gmv, rows};
 use crate::remote_nodes::{RemoteStoreNodes, in_memory};
@@ -39,7 +40,7 @@ use crate::{P0, P1, PARTITIONS, cold_s3, source, span, tip, wait};
 /// Runs the suite, with a new tier for each test.
 pub fn suite(fresh: &dyn Fn(&Catalog) -> Arc<dyn Cold>) {
     type Part = fn(Arc<dyn Cold>, &Catalog);
-    let parts: [Part; 8] = [
+    let parts: [Part; 9] = [
         a_file_that_is_too_short_gives_the_bytes_that_it_has,
         files_are_there_until_they_are_removed,
         an_unused_partition_is_empty,
@@ -47,6 +48,7 @@ pub fn suite(fresh: &dyn Fn(&Catalog) -> Arc<dyn Cold>) {
         readers_see_an_emission_once_it_is_complete,
         an_owner_that_writes_everything_again_leaves_nothing_of_the_former_one,
         a_metric_that_begins_anew_has_nothing_of_its_former_results,
+        a_staged_copy_is_kept_apart_and_only_while_records_name_it,
         whatever_owners_write_is_read_back,
     ];
     let catalog = gmv(&GMV);
@@ -166,6 +168,40 @@ fn a_metric_that_begins_anew_has_nothing_of_its_former_results(cold: Arc<dyn Col
     wait(cold.write(P0, write)).unwrap();
     let found = shown(&read(&*cold, query(catalog, None, 0..=9)).rows);
     assert_eq!(found, expected(&[((1, 9), 4)].into()));
+}
+
+fn a_staged_copy_is_kept_apart_and_only_while_records_name_it(cold: Arc<dyn Cold>, catalog: &Catalog) {
+    let mut owner = Owner::new(cold.clone(), catalog, 1, [((1, 1), 5)].into());
+    owner.emit(1, true);
+    let write = with_staged_copy(catalog, owner.tip, owner.base());
+    let (expect, record_of_copy) = (write.tip, write.record.clone().unwrap());
+    wait(cold.write(P0, write)).unwrap();
+    let copied = || {
+        let mut asked = query(catalog, None, 0..=9);
+        asked.blocks.table = staged_copy::id_of(asked.blocks.table);
+        shown(&read(&*cold, asked).rows)
+    };
+    let record = Some(Record { version: tip(2, 1), ..record_of_copy });
+    wait(cold.write(P0, SinkWrite { expect, tip: tip(2, 1), record, ..SinkWrite::default() })).unwrap();
+    assert_eq!(copied(), expected(&[((1, 9), 4)].into()));
+    assert_eq!(shown(&read(&*cold, query(catalog, None, 0..=9)).rows), expected(&owner.truth));
+    let record = Some(Record { base: owner.base(), ..crate::sink::record(tip(3, 1)) });
+    wait(cold.write(P0, SinkWrite { expect: tip(2, 1), tip: tip(3, 1), record, ..SinkWrite::default() })).unwrap();
+    assert_eq!(copied(), []);
+}
+
+#[test]
+fn other_tools_do_not_find_a_staged_copy_among_the_files_of_its_metric() {
+    let (dir, catalog) = (TempDir::new().unwrap(), gmv(&GMV));
+    let cold = Arc::new(open(&dir, &catalog));
+    let mut owner = Owner::new(cold.clone(), &catalog, 1, [((1, 1), 5)].into());
+    owner.emit(1, true);
+    wait(cold.write(P0, with_staged_copy(&catalog, owner.tip, owner.base()))).unwrap();
+    let files = |table: &str| {
+        let folders = fs::read_dir(dir.path()).unwrap().map(|partition| partition.unwrap().path().join(table));
+        folders.flat_map(fs::read_dir).flatten().count()
+    };
+    assert_eq!((files("gmv_day"), files("gmv_day.staged")), (1, 1));
 }
 
 fn whatever_owners_write_is_read_back(cold: Arc<dyn Cold>, catalog: &Catalog) {

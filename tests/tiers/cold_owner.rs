@@ -9,8 +9,10 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Decimal128Type, Float64Type, Int64Type, TimestampMicrosecondType};
 use holdfast::model::block::{BlockKey, Day};
 use holdfast::model::catalog::Catalog;
+use holdfast::model::format::version::ClusterVersion;
 use holdfast::model::id::{Key, Tip};
 use holdfast::model::quality::Record;
+use holdfast::model::staged_copy::{self, StagedCopy};
 use holdfast::tiers::cold::{Cold, ColdQuery, ColdRead, Columns, NewerBlocks};
 use holdfast::tiers::{SinkQuery, SinkWrite, TierError};
 
@@ -208,5 +210,19 @@ impl<'a> Owner<'a> {
             asked.newer = Some(NewerBlocks { than: self.version, places });
             assert_eq!(shown(&read(&*self.cold, asked).rows), expected(&truth));
         }
+    }
+}
+
+/// The emission after `expect`, with the block of day 1 and key 9 in a staged copy of `gmv_day`.
+pub fn with_staged_copy(catalog: &Catalog, expect: Tip, base: Tip) -> SinkWrite {
+    let tip = Tip::new(expect.epoch, expect.number + 1);
+    let (name, block) = rows(catalog, 1, 9, tip, &metrics(4));
+    let staged_copies = vec![StagedCopy { table: name.table, missing: Vec::new() }];
+    SinkWrite {
+        expect,
+        tip,
+        blocks: vec![(BlockKey { table: staged_copy::id_of(name.table), ..name }, block)],
+        record: Some(Record { base, staged_copies, cluster_version: ClusterVersion::NEWEST, ..record(tip) }),
+        ..SinkWrite::default()
     }
 }

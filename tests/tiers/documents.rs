@@ -32,7 +32,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::cold_owner::{Owner, Place, Random, Row, expected, query, read, shown};
+use crate::cold_owner::{Owner, Place, Random, Row, expected, query, read, shown, with_staged_copy};
 use crate::metric_rows::{DAY_US, GMV, Metric, gmv, rows};
 use crate::services::scripted::Scripted;
 use crate::sink::record;
@@ -297,6 +297,23 @@ fn documents_are_all_written_again_if_the_files_were_lost() {
     let mut owner = Owner::new(cold(&files(), &catalog, documents.clone()), &catalog, 2, [((1, 1), 7)].into());
     owner.emit(1, true);
     assert_eq!(documents.rows(), truth(&owner));
+}
+
+#[test]
+fn a_staged_copy_changes_no_document_when_it_comes_or_goes() {
+    let catalog = gmv(&GMV);
+    let documents = Arc::new(MemoryDocuments::new(&catalog));
+    let cold = cold(&files(), &catalog, documents.clone());
+    let mut owner = Owner::new(cold.clone(), &catalog, 1, [((1, 1), 6)].into());
+    owner.emit(1, true);
+    let done = || std::mem::take(&mut documents.state.lock().unwrap().done);
+    done();
+    wait(cold.write(P0, with_staged_copy(&catalog, owner.tip, owner.base()))).unwrap();
+    assert_eq!((documents.rows(), done()), (truth(&owner), 0));
+    let mut owner = Owner::new(cold, &catalog, 2, owner.truth);
+    owner.change((2, 2), Some(4));
+    owner.emit(1, true);
+    assert_eq!((documents.rows(), done()), (truth(&owner), 1));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use crate::omitted_days::OmittedTable;
 use crate::position::{Position, Span};
 use crate::quality::{Record, Unavailable};
 use crate::report::{NodeReport, TaskReport, TaskState};
+use crate::staged_copy::StagedCopy;
 use crate::task::Task;
 
 const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::POSITIONAL, ClusterVersion::SECTIONS];
@@ -49,6 +50,11 @@ fn full_record(cluster_version: ClusterVersion) -> Record {
         zone_rules: Some(99),
         row_choices: cluster_version.has_sections().then(|| ("orders".into(), 4)).into_iter().collect(),
         deleted_keys: cluster_version.has_sections().into(),
+        staged_copies: Vec::from_iter(
+            cluster_version
+                .has_sections()
+                .then(|| StagedCopy { table: MetricTableId(6), missing: vec![Doubt::expired("gmv_day", 300)] }),
+        ),
         commits: vec![SourceCommits {
             source: "shop".into(),
             shown: ShownCommits { reached, whole_from: Some(Position(38)) },

@@ -10,6 +10,7 @@ use arrow::array::RecordBatch;
 use holdfast_model::block::{BlockKey, StoredBlock};
 use holdfast_model::id::Epoch;
 use holdfast_model::quality::Record;
+use holdfast_model::staged_copy;
 use holdfast_tiers::cold::{ChangesSinceCold, ColdQuery, ColdRead, Columns, TIER};
 use holdfast_tiers::{SinkQuery, TierError};
 
@@ -29,6 +30,8 @@ pub struct ColdAnswer {
     pub is_current: bool,
     /// Its changes are not in it, but it may give them in a moment.
     pub is_owner_busy: bool,
+    /// The rows are of a changed metric, from before it took effect.
+    pub is_staged_copy: bool,
 }
 
 type NamedBlocks = Vec<(BlockKey, StoredBlock)>;
@@ -91,14 +94,28 @@ impl ColdReading {
         let nothing = || TierError::Unavailable { tier: TIER, reason: "it has no results of the partition yet".into() };
         let Some(record) = read.record else { return ColdStep::Done(Err(nothing())) };
         let written_by = record.version.epoch;
+        let is_staged_copy = query.blocks.table != self.blocks.table;
         let (record, newer, is_current) = match (self.newer.take(), &query.newer) {
             (Some((state, blocks)), Some(newer)) if newer.than == record.version => (state, blocks, true),
             (Some(_), _) if self.attempts < ATTEMPTS => return self.start(),
             (Some(_), _) => return self.on_timeout(),
-            (None, _) => (record, Vec::new(), false),
+            (None, _) => match (record.staged_copy(self.blocks.table), is_staged_copy) {
+                (None, false) => (record, Vec::new(), false),
+                (Some(copy), true) => (Arc::new(record.with_doubts_of(copy)), Vec::new(), false),
+                (Some(_), false) => return self.read_staged_copy(),
+                // The next owner has written the table itself.
+                (None, true) if self.attempts < ATTEMPTS => return self.start(),
+                (None, true) => return ColdStep::Done(Err(nothing())),
+            },
         };
-        let is_owner_busy = self.is_owner_busy;
-        ColdStep::Done(Ok(ColdAnswer { record, rows: read.rows, written_by, newer, is_current, is_owner_busy }))
+        let (rows, is_owner_busy) = (read.rows, self.is_owner_busy);
+        ColdStep::Done(Ok(ColdAnswer { record, rows, written_by, newer, is_current, is_owner_busy, is_staged_copy }))
+    }
+
+    fn read_staged_copy(&mut self) -> ColdStep {
+        self.attempts += 1;
+        let blocks = SinkQuery { table: staged_copy::id_of(self.blocks.table), ..self.blocks.clone() };
+        ColdStep::Read(ColdQuery { blocks, columns: self.columns, newer: None })
     }
 }
 

@@ -1,7 +1,9 @@
 //! Joins the owner's changes with cold's rows, in every order in which emissions may end.
 
 use holdfast_model::block::MetricTableId;
+use holdfast_model::doubt::Doubt;
 use holdfast_model::id::{Key, Tip};
+use holdfast_model::staged_copy::StagedCopy;
 use holdfast_tiers::SinkRead;
 use holdfast_tiers::cold::NewerBlocks;
 
@@ -67,4 +69,29 @@ fn without_an_owner_cold_answers_alone_and_without_cold_nobody_does() {
         let query = asked(reading.on_changes(Ok(changes(5))));
         assert!(matches!(reading.on_read(&query, nothing), ColdStep::Done(Err(_))));
     }
+}
+
+/// Of the owner before the switch.
+fn with_copy(version: u64) -> ColdRead {
+    let copy = StagedCopy { table: MetricTableId(1), missing: vec![Doubt::expired("gmv_day", 7)] };
+    ColdRead { record: Some(Record { staged_copies: vec![copy], ..record(version, 500) }.into()), rows: Vec::new() }
+}
+
+#[test]
+fn i7_without_an_owner_a_changed_metric_is_read_from_its_copy_and_has_its_doubts() {
+    let mut reading = reading();
+    let query = asked(reading.on_timeout());
+    let of_copy = asked(reading.on_read(&query, Ok(with_copy(5))));
+    assert_eq!(of_copy.blocks.table, staged_copy::id_of(MetricTableId(1)));
+    let ColdStep::Done(Ok(answer)) = reading.on_read(&of_copy, Ok(with_copy(6))) else { panic!("it has ended") };
+    assert!(answer.is_staged_copy && !answer.is_current);
+    assert_eq!((answer.record.version.number, &answer.record.missing[..]), (6, &[Doubt::expired("gmv_day", 7)][..]));
+}
+
+#[test]
+fn i1_a_copy_that_has_just_gone_is_not_taken_for_an_empty_one() {
+    let mut reading = reading();
+    let query = asked(reading.on_timeout());
+    let of_copy = asked(reading.on_read(&query, Ok(with_copy(5))));
+    assert!(matches!(reading.on_read(&of_copy, Ok(cold(6))), ColdStep::AskOwner(_)));
 }

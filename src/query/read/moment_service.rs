@@ -121,5 +121,6 @@ async fn with_cold(
         newer: changes.state.blocks,
         is_current: cold.version == changes.newer.than,
         is_owner_busy: false,
+        is_staged_copy: false,
     })
 }

@@ -257,13 +257,15 @@ impl PartitionReading {
 
     /// Handles cold's answer.
     pub fn on_cold(&mut self, answer: Result<ColdAnswer, TierError>) -> ReadStep {
-        self.cold_awaits_owner = answer.as_ref().is_ok_and(|cold| cold.record.version.epoch < self.requirement.since);
+        // A record that names a copy of the metric is of an owner that knew it.
+        let since = if answer.as_ref().is_ok_and(|cold| cold.is_staged_copy) { 0 } else { self.requirement.since };
+        self.cold_awaits_owner = answer.as_ref().is_ok_and(|cold| cold.record.version.epoch < since);
         self.from_cold = Some(match answer {
-            Ok(answer) if !self.requirement.is_shown_by(&answer.record) => {
+            Ok(answer) if !ReadRequirement { since, ..self.requirement }.is_shown_by(&answer.record) => {
                 Err("it does not have these results yet".into())
             }
             // Its rows are from before the metric was dropped. The owner's changes are all that there is.
-            Ok(answer) if answer.written_by < self.requirement.since => Ok(ColdAnswer { rows: Vec::new(), ..answer }),
+            Ok(answer) if answer.written_by < since => Ok(ColdAnswer { rows: Vec::new(), ..answer }),
             Ok(answer) => Ok(answer),
             Err(error) => Err(error.into()),
         });
@@ -417,6 +419,8 @@ impl PartitionReading {
     fn repetition_after(&self, cold: &ColdAnswer, sinks_as_of_ms: Option<i64>) -> Repetition {
         let age_ms = self.started_ms.saturating_sub(cold.record.as_of_ms);
         let is_too_old = self.requirement.max_age_ms.is_some_and(|most| age_ms > most);
+        // The metric has just taken effect, so its partitions are restarting.
+        let sinks_as_of_ms = if cold.is_staged_copy { Some(self.started_ms) } else { sinks_as_of_ms };
         match sinks_as_of_ms.filter(|as_of_ms| *as_of_ms > cold.record.as_of_ms) {
             Some(_) if cold.is_owner_busy => Repetition::AwaitsOwner,
             Some(sinks_as_of_ms) if !cold.is_current => Repetition::MayBeNewer { sinks_as_of_ms, is_too_old },

@@ -150,7 +150,15 @@ fn with_hot_at_its_limit_a_complete_cache_suffices_and_other_reads_are_refused()
 /// With the owner's changes.
 fn cold(as_of_ms: i64) -> ColdAnswer {
     let record = crate::fixture::record(7, as_of_ms).into();
-    ColdAnswer { record, rows: Vec::new(), written_by: 1, newer: Vec::new(), is_current: true, is_owner_busy: false }
+    ColdAnswer {
+        record,
+        rows: Vec::new(),
+        written_by: 1,
+        newer: Vec::new(),
+        is_current: true,
+        is_owner_busy: false,
+        is_staged_copy: false,
+    }
 }
 
 fn cold_alone(as_of_ms: i64) -> ColdAnswer {
@@ -306,4 +314,18 @@ fn old_days_of_a_new_metric_that_cold_lacks_wait_for_the_restarting_owner() {
     let of_sinks = SinkRead { record: Some(record.into()), ..SinkRead::default() };
     let repetition = repetition_without_owner(ReadRequirement { since: 2, ..ANY }, of_sinks, cold(100));
     assert_eq!(repetition, Repetition::AwaitsOwner);
+}
+
+#[test]
+fn i7_of_a_record_from_before_a_metric_only_the_copy_that_it_names_is_used() {
+    let settings = Settings::for_tests();
+    for is_staged_copy in [true, false] {
+        let mut reading = PartitionReading::new(1_000, key(), ReadRequirement { since: 2, ..ANY });
+        reading.on_answer(Err(down()), &settings);
+        reading.on_answer(Err(down()), &settings);
+        assert_eq!(origin(&reading.on_cold(Ok(ColdAnswer { is_staged_copy, ..cold_alone(100) }))), BlockOrigin::State);
+        let served_by = done(reading.on_answer(Err(down()), &settings)).0;
+        assert_eq!(served_by, is_staged_copy.then_some(ServedBy::Cold));
+        assert_eq!(matches!(reading.repetition(), Repetition::MayBeNewer { .. }), is_staged_copy);
+    }
 }

@@ -14,6 +14,7 @@ use holdfast_model::id::Tip;
 use holdfast_model::omitted_days::{OmittedDays, OmittedTable};
 use holdfast_model::quality::{Record, Unavailable};
 use holdfast_model::row_choice::RowChoices;
+use holdfast_model::staged_copy::StagedCopy;
 use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,7 @@ pub struct QualityStatement {
     pub row_choices: RowChoices,
     pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
+    pub staged_copies: Vec<StagedCopy>,
     pub cluster_version: ClusterVersion,
 }
 
@@ -63,6 +65,7 @@ impl QualityStatement {
             row_choices,
             commits,
             deleted_keys: self.deleted_keys,
+            staged_copies: self.staged_copies,
             is_rolled_back: false,
             cluster_version,
         }
@@ -78,6 +81,7 @@ impl QualityStatement {
             || self.zone_rules != record.zone_rules
             || self.row_choices != record.row_choices
             || self.deleted_keys != record.deleted_keys
+            || self.staged_copies != record.staged_copies
     }
 
     /// Why answers over the partition are not exact: the worst reason, and how many more there are. `None`: they are exact.

@@ -275,6 +275,18 @@ impl SinkWriter {
         self.written.is_some()
     }
 
+    /// The record of the last such emission.
+    pub fn written(&self) -> Option<&Record> {
+        self.written.as_ref()
+    }
+
+    /// The next emission drops what the sink has of this table.
+    pub fn replace_table(&mut self, table: MetricTableId) {
+        if !self.anew.contains(&table) {
+            self.anew.push(table);
+        }
+    }
+
     pub fn is_idle(&self) -> bool {
         matches!(self.in_flight, InFlight::Nothing)
     }

@@ -1,7 +1,7 @@
 //! Keeps a partition's archive, and computes metrics that were defined later from it. The part of `partition` that deals with rows that
 //! were counted.
 //!
-//! Invariant: a metric says what it lacks of the rows from before. A changed one is not done while it lacks what the earlier one has.
+//! Invariant: a metric says what it lacks of the rows from before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::archive::refill_job::RefillJob;
 use crate::fold::counting::days_beside;
 use crate::fold::{Fold, extremes};
 use crate::state::AggregateState;
+use crate::state::metric_gaps::MetricGaps;
 
 impl Partition {
     pub(super) fn archive_limits(&self) -> Limits {
@@ -123,11 +124,6 @@ impl Partition {
         }
     }
 
-    /// All hours before this day. `Day::MAX`: nobody knows which.
-    fn hours_before(&self, day: Day) -> Option<(i64, i64)> {
-        (day < Day::MAX).then(|| (0, self.catalog.calendar().day_start(day).div_euclid(1_000)))
-    }
-
     /// Where the rows of a table are, as of this moment.
     pub fn archived_rows(&mut self, table: &str) -> Result<ArchivedRows, TierError> {
         let mut record = self.read_record()?;
@@ -141,7 +137,9 @@ impl Partition {
         let mut gaps = self.state.fold.zones.misread_rows(table, &self.catalog);
         let complete_from = self.state.archive.complete_from(table);
         if complete_from > Day::MIN {
-            gaps.push(Doubt::new(DoubtCode::RowsNotArchived, table).during(self.hours_before(complete_from)));
+            gaps.push(
+                Doubt::new(DoubtCode::RowsNotArchived, table).during(self.metric_gaps().hours_before(complete_from)),
+            );
         }
         gaps
     }
@@ -191,82 +189,17 @@ impl Partition {
 
     // --- what metrics lack ---
 
-    /// What the metrics in force lack of the rows that the partition has counted.
-    pub(super) fn missing_history(&self) -> impl Iterator<Item = Doubt> {
-        let miscut = |table| self.state.fold.zones.missing(table, &self.catalog);
-        self.catalog
-            .metric_tables()
-            .iter()
-            .flat_map(move |table| [self.missing_history_of(table), miscut(table)].concat())
+    pub(super) fn metric_gaps(&self) -> MetricGaps<'_> {
+        MetricGaps { state: &self.state, catalog: &self.catalog }
     }
 
-    /// The table has all rows of the days that it keeps from this one on.
-    fn complete_from(&self, table: &MetricTable) -> Day {
-        let from = self.state.backfill.missing(table.id).map_or(Day::MIN, |history| history.complete_from);
-        if self.state.fold.removals.first_day(table.id).is_some_and(|first| from <= first) { Day::MIN } else { from }
-    }
-
-    /// The table's history begins with this day: it lacks earlier ones, or has removed them.
-    fn has_days_from(&self, table: &MetricTable) -> Day {
-        let removals = &self.state.fold.removals;
-        let kept_from = removals.first_day(table.id).max(removals.removed().get(&table.id).copied());
-        self.complete_from(table).max(kept_from.unwrap_or(Day::MIN))
-    }
-
-    pub(super) fn missing_history_of(&self, table: &MetricTable) -> Vec<Doubt> {
-        let mut missing = self.state.fold.uncomputed.missing(table, self.catalog.calendar());
-        missing.extend(self.state.refills.missing(table, self.catalog.calendar()));
-        let doubt = |code| Doubt::new(code, &table.name);
-        if self.state.fold.is_stopped(table.id) {
-            missing.push(doubt(DoubtCode::MetricStopped));
-        }
-        if self.complete_from(table) > Day::MIN {
-            missing.push(doubt(DoubtCode::MetricLacksHistory).during(self.hours_before(self.complete_from(table))));
-        }
-        let history = self.state.backfill.missing(table.id);
-        if let Some(history) = history {
-            if let Some(percent) = history.percent() {
-                let is_recounted = self.state.fold.zones.recounted.contains(&table.id);
-                let code = if is_recounted { DoubtCode::ZoneRecount } else { DoubtCode::Backfilling };
-                missing.push(doubt(code).with_detail(percent));
-            }
-            if let Some((rows, reason)) = &history.rejected {
-                missing.push(doubt(DoubtCode::UncomputableHistory).lacking(*rows).with_detail(reason));
-            }
-        }
-        // The record may outlive this definition, and the next one may keep these days.
-        let from = history.map(|it| it.complete_from).filter(|from| *from > self.complete_from(table));
-        missing.extend(from.and_then(|day| self.hours_before(day)).map(|(_, ms)| Doubt::expired(&table.name, ms)));
-        missing
-    }
-
-    /// Why a table of a changed metric must not take the place of the earlier definition, though it has read all rows.
-    fn lacks_more(&self, staged: &MetricTable) -> Option<&'static str> {
-        let namesakes = self.catalog.metric_tables().iter().filter(|it| it.metric.name == staged.metric.name);
-        let earlier = namesakes.max_by_key(|it| it.window == staged.window);
-        match earlier.filter(|earlier| !self.state.fold.is_stopped(earlier.id))? {
-            _ if self.state.fold.is_stopped(staged.id) => Some("needs too much memory"),
-            earlier if self.complete_from(staged) > self.has_days_from(earlier) => {
-                Some("lacks days whose rows the archive does not have")
-            }
-            earlier if self.state.fold.uncomputed.has_more_than(staged.id, Some(earlier.id)) => {
-                Some("cannot be computed over some rows; the slave's log says why")
-            }
-            _ => None,
-        }
-    }
-
-    fn staged_tables(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
-        self.catalog.counted_tables().filter(|table| self.catalog.is_staged(table.id))
-    }
-
-    /// Metric tables that still lack rows from before: how many of those are counted, and all.
+    /// Metric tables that still lack rows from before: how many of those are counted, and all. Also staged ones that must wait.
     pub(super) fn building(&self) -> BTreeMap<String, (u64, u64)> {
         let progress = |table: &Arc<MetricTable>| {
             Some((table.name.to_string(), self.state.backfill.missing(table.id)?.progress()?))
         };
-        let held = self.staged_tables().filter(|table| self.lacks_more(table).is_some());
-        let held = held.map(|table| (table.name.to_string(), (0, 1)));
+        let held = self.catalog.staged_tables().iter().filter(|table| self.metric_gaps().lacks_more(table).is_some());
+        let held = held.chain(self.awaited_copies()).map(|table| (table.name.to_string(), (0, 1)));
         held.chain(self.catalog.counted_tables().filter_map(progress)).collect()
     }
 
@@ -285,10 +218,10 @@ impl Partition {
                 "metric '{}' answers by its earlier definition, because the new one {}. Take the change back; or drop the metric and \
                  define it again, to accept that",
                 table.metric.name,
-                self.lacks_more(table)?
+                self.metric_gaps().lacks_more(table)?
             ))
         };
-        stopped.or_else(|| self.staged_tables().filter(is_read).find_map(held))
+        stopped.or_else(|| self.catalog.staged_tables().iter().filter(is_read).find_map(held))
     }
 }
 

@@ -116,7 +116,7 @@ impl World {
     }
 
     fn missing(&self) -> Vec<Doubt> {
-        self.owner.missing_history().collect()
+        self.owner.metric_gaps().missing_history().collect()
     }
 
     /// Every block of every metric.
@@ -280,7 +280,9 @@ fn i9_a_change_may_lack_days_that_the_earlier_definition_does_not_keep() {
     assert!(changed.keep_answering(&toml::from_str(&earlier).expect("a metric")));
     world.restart(changed.into());
     (0..10).for_each(|_| world.pass(50));
-    assert!(world.owner.staged_tables().all(|table| world.owner.complete_from(table) > Day::MIN));
+    assert!(
+        world.catalog.staged_tables().iter().all(|table| world.owner.metric_gaps().complete_from(table) > Day::MIN)
+    );
     assert_eq!(world.owner.report().building, BTreeMap::new());
 }
 

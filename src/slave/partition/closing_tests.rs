@@ -7,9 +7,11 @@ use bytes::Bytes;
 use holdfast_model::batch::Chunk;
 use holdfast_model::block::{Day, StoredBlock};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key, PartitionId, SourceId, Tip};
 use holdfast_model::position::Position;
 use holdfast_model::rows::{Compression, decode_rows, encode_rows};
+use holdfast_model::staged_copy::cold_tables;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
@@ -17,7 +19,7 @@ use holdfast_tiers::cold::PartitionFiles;
 use holdfast_tiers::cold::block_rows::find_runs;
 use holdfast_tiers::hot::memory::MemoryHot;
 use holdfast_tiers::kv::{ChunkRead, Head, Snapshot};
-use holdfast_tiers::{Sink, SinkQuery, SinkRead};
+use holdfast_tiers::{Sink, SinkQuery, SinkRead, TierError};
 use proptest::prelude::*;
 
 use super::*;
@@ -37,6 +39,8 @@ mod merchant_load;
 mod moment;
 #[path = "refilling_tests.rs"]
 mod refilling;
+#[path = "staging_tests.rs"]
+mod staging;
 
 const PARTITION: PartitionId = PartitionId(3);
 /// The sample's changes are of October 2025.
@@ -59,6 +63,8 @@ struct World {
     peak: usize,
     cold_emissions: usize,
     load: HistoryLoad,
+    cluster_version: ClusterVersion,
+    is_cold_failing: bool,
 }
 
 fn settings() -> Settings {
@@ -88,6 +94,8 @@ impl World {
             peak: 0,
             cold_emissions: 0,
             load: HistoryLoad::default(),
+            cluster_version: ClusterVersion::default(),
+            is_cold_failing: false,
             catalog,
         };
         world.step(Input::Tick);
@@ -100,6 +108,7 @@ impl World {
         self.peak = self.peak.max(rows);
         let is_made = matches!(input, Input::File(FileResult::StatesMade(_, Ok(_))));
         self.owner.follow_load(self.now_ms, &mut self.load);
+        self.owner.raise_cluster_version(self.cluster_version);
         self.waiting.extend(self.owner.step(self.now_ms, input));
         self.closed += if is_made { rows.saturating_sub(self.owner.state.fold.rows()) } else { 0 };
     }
@@ -124,11 +133,20 @@ impl World {
                 Input::ChunksRead(Ok(ChunkRead::Next(later)))
             }
             Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
+            Effect::Write(SinkName::Cold, _) if self.is_cold_failing => {
+                Input::Written(SinkName::Cold, Err(TierError::Unavailable { tier: "cold", reason: "down".into() }))
+            }
             Effect::Write(name, mut write) => {
                 if name == SinkName::Cold {
                     self.cold_emissions += usize::from(write.record.is_some());
                     write.blocks =
                         write.blocks.iter().flat_map(|(name, block)| self.split(name.table, block)).collect();
+                    // Unlike hot, cold also drops what this owner has written of these tables.
+                    let version = write.record.as_ref().map(|record| record.version);
+                    let blocks = write.anew.iter().flat_map(|table| self.read(name, *table).blocks);
+                    let is_written = |name: &BlockKey| write.blocks.iter().any(|(written, _)| written == name);
+                    let earlier = blocks.filter(|(name, block)| Some(block.version) != version && !is_written(name));
+                    write.remove.extend(earlier.map(|(name, _)| name).collect::<Vec<_>>());
                 }
                 Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write)))
             }
@@ -150,7 +168,7 @@ impl World {
 
     /// As cold finds the blocks in an entry.
     fn split(&self, table: MetricTableId, block: &StoredBlock) -> Vec<(BlockKey, StoredBlock)> {
-        let schema = &self.catalog.counted_tables().find(|it| it.id == table).expect("it is defined").schema;
+        let schema = &cold_tables(&self.catalog).find(|it| it.id == table).expect("it is defined").schema;
         let all = decode_rows(schema, &block.rows).expect("whole rows");
         let runs = find_runs(&all, self.catalog.calendar()).expect("results").into_iter();
         runs.map(|run| {

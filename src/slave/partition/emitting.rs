@@ -4,12 +4,14 @@
 //! Invariant: all sinks get the same blocks from one state. A state that is withheld emits no blocks.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_model::block::{BlockKey, Day};
 use holdfast_model::doubt::{Doubt, DoubtCode, SourceSpan};
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::BatchKind;
+use holdfast_model::metric::MetricTable;
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::position::{Position, Span};
 use holdfast_model::quality::Unavailable;
@@ -80,6 +82,7 @@ impl Partition {
             self.closing.on_emitted(name);
             if name == SinkName::Cold {
                 self.history.on_cold_written();
+                self.state.staged.on_written();
             }
         }
         match outcome {
@@ -146,6 +149,9 @@ impl Partition {
             }
         }
         self.pace_load(now_ms);
+        if self.sinks[SinkName::Cold as usize].is_idle() && self.awaited_copies().next().is_some() {
+            self.sinks[SinkName::Cold as usize].skip_pause();
+        }
         let can_write = names.clone().any(|name| self.sinks[name as usize].can_write(now_ms, is_stopping));
         if !can_write || now_ms < self.emissions_held_until_ms() {
             return Vec::new();
@@ -157,7 +163,12 @@ impl Partition {
         }
         let (stated, mut due) = (self.quality_statement(), Vec::new());
         for name in names {
-            let (sink, mut quality) = (&mut self.sinks[name as usize], stated.clone());
+            let mut quality = stated.clone();
+            if name == SinkName::Cold {
+                quality.staged_copies =
+                    self.copied_tables().map(|table| self.metric_gaps().staged_copy(table)).collect();
+            }
+            let sink = &mut self.sinks[name as usize];
             if name == SinkName::Hot && self.history.may_begin_load(now_ms) {
                 sink.pacer().delay(now_ms + LOAD_WAIT_MS);
             }
@@ -177,15 +188,9 @@ impl Partition {
     fn begin_emissions(&mut self, now_ms: i64, due: &[(SinkName, QualityStatement)], effects: &mut Vec<Effect>) {
         let single = self.encode(due.iter().map(|(name, _)| *name).filter(|name| *name != SinkName::Cold));
         for (name, quality) in due {
-            let (sink, are_joined, mut joined) = (&mut self.sinks[*name as usize], *name == SinkName::Cold, None);
-            if are_joined {
-                self.closing.on_cold_begun();
-                if sink.has_skipped() {
-                    sink.write_skipped(self.state.whole_blocks());
-                }
-                joined = single.is_some().then(|| HashMap::from_iter(self.state.fold.encode_joined(sink.dirty())));
-                self.history.on_cold_begun(Some(&self.state.applied).filter(|_| !self.state.closed.has_waiting(1)));
-            }
+            let are_joined = *name == SinkName::Cold;
+            let joined = if are_joined { self.begin_cold_emission(quality) } else { None };
+            let sink = &mut self.sinks[*name as usize];
             // All blocks of an emission are of one moment.
             let closed = sink.lacks_any().then(|| self.state.closed.reader_without(sink.omitted()));
             let input = EmissionInput {
@@ -199,6 +204,21 @@ impl Partition {
             effects.push(Effect::Write(*name, sink.begin(now_ms, input, &self.settings)));
             self.closed_readers[*name as usize] = closed.filter(|_| sink.lacks_closed());
         }
+    }
+
+    /// Gives the blocks that cold needs, as it takes them. `None`: the state is withheld.
+    fn begin_cold_emission(&mut self, quality: &QualityStatement) -> Option<HashMap<BlockKey, Option<Bytes>>> {
+        self.closing.on_cold_begun();
+        self.history.on_cold_begun(Some(&self.state.applied).filter(|_| !self.state.closed.has_waiting(1)));
+        let cold = &mut self.sinks[SinkName::Cold as usize];
+        if cold.has_skipped() {
+            cold.write_skipped(self.state.whole_blocks());
+        }
+        let copies = self.state.staged.encode(&quality.staged_copies, &mut self.state.fold, cold.lacks_any());
+        copies.replaced.into_iter().for_each(|table| cold.replace_table(table));
+        let dirty = self.sinks[SinkName::Cold as usize].dirty();
+        let is_withheld = self.withheld_reason().is_some();
+        (!is_withheld).then(|| self.state.fold.encode_joined(dirty).into_iter().chain(copies.blocks).collect())
     }
 
     /// Cold gets the rest of a load when that pauses. It gets its first record before another sink sends readers there.
@@ -306,7 +326,7 @@ impl Partition {
                 .chain(unread)
                 .chain(self.lost_pushes())
                 .chain(self.removed_days())
-                .chain(self.missing_history())
+                .chain(self.metric_gaps().missing_history())
                 .chain(self.state.closed.missing(&self.catalog))
                 .chain(self.half_deleted_keys())
                 .collect(),
@@ -324,6 +344,7 @@ impl Partition {
                 false => 0,
             },
             commits: self.state.undo.shown().collect(),
+            staged_copies: Vec::new(),
             cluster_version: self.state.cluster_version,
         }
     }
@@ -386,6 +407,23 @@ impl Partition {
             }
         };
         Doubt { positions: Some(SourceSpan { source, span }), ..doubt }
+    }
+
+    // --- copies of staged tables ---
+
+    fn copied_tables(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
+        // Only a section of the record can name a copy.
+        let can_copy = self.has_cold && self.state.cluster_version.has_sections();
+        self.metric_gaps().ready_tables().filter(move |_| can_copy && self.withheld_reason().is_none())
+    }
+
+    /// Those whose copies cold is about to get. A change does not wait for a cold tier that fails, nor for a first watermark.
+    pub(super) fn awaited_copies(&self) -> impl Iterator<Item = &Arc<MetricTable>> {
+        let cold = &self.sinks[SinkName::Cold as usize];
+        self.copied_tables().filter(|table| {
+            let is_written = cold.written().is_some_and(|record| record.staged_copy(table.id).is_some());
+            !is_written && !cold.is_failing() && self.watermarks.stated(&self.catalog).0 > 0
+        })
     }
 
     // --- blocks of closed days ---

@@ -87,7 +87,11 @@ impl Partition {
             })
         };
         let are_told = self.removed_keys().len() >= self.state.erasure.keys;
-        let is_cold_clean = !self.has_cold || is_clean(SinkName::Cold);
+        // Any emission drops the copies of staged tables, an earlier owner's too, or brings them up to date.
+        let written = self.sinks[SinkName::Cold as usize].written();
+        let are_copies_clean = !self.state.cluster_version.has_sections()
+            || written.is_some_and(|record| record.deleted_keys as usize >= self.deleted_keys.len());
+        let is_cold_clean = !self.has_cold || is_clean(SinkName::Cold) && are_copies_clean;
         let are_clean = are_told && is_cold_clean && is_clean(SinkName::Hot) && is_clean(SinkName::Cache);
         if !is_cold_clean {
             self.sinks[SinkName::Cold as usize].hurry();

@@ -92,8 +92,9 @@ impl Partition {
             return self.answer(&[], None);
         }
         // While a changed metric changes over, owners that have it staged answer. Their records say nothing of what it lacks.
-        let staged = self.catalog.counted_tables().find(|it| it.id == query.table && self.catalog.is_staged(it.id));
-        let is_ready = staged.is_some_and(|table| self.missing_history_of(table).iter().all(Doubt::is_expired));
+        let staged = self.catalog.staged_tables().iter().find(|it| it.id == query.table);
+        let is_ready =
+            staged.is_some_and(|table| self.metric_gaps().missing_history_of(table).iter().all(Doubt::is_expired));
         if !is_ready && !self.catalog.is_in_force(query.table) {
             return Err(unavailable("the partition's owner does not have this metric yet"));
         }

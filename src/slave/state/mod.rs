@@ -8,9 +8,11 @@ pub mod change_journal;
 pub mod deficit;
 pub mod erasure;
 pub mod gap_ledger;
+pub mod metric_gaps;
 mod new_metrics;
 pub mod receipts;
 pub mod skipped_requests;
+pub mod staged_changes;
 pub mod undo_log;
 pub mod upserts;
 mod zone_changes;
@@ -43,6 +45,7 @@ use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
 use receipts::Receipts;
 use skipped_requests::SkippedRequests;
+use staged_changes::StagedChanges;
 use thiserror::Error;
 use upserts::upsert_table;
 
@@ -100,6 +103,8 @@ pub struct AggregateState {
     pub retractions: Retractions,
     /// Metric tables whose blocks go to no sink yet: they are staged, or rows from before would change them again and again.
     pub unpublished: BTreeSet<MetricTableId>,
+    /// Cold gets copies of the staged ones.
+    pub staged: StagedChanges,
     /// The latest row of each key.
     pub key_index: KeyIndex,
     pub receipts: Receipts,
@@ -166,7 +171,8 @@ impl AggregateState {
             backfill: Backfill::default(),
             refills: Refills::default(),
             retractions: Retractions::default(),
-            unpublished: catalog.counted_tables().map(|table| table.id).filter(|id| catalog.is_staged(*id)).collect(),
+            unpublished: catalog.staged_tables().iter().map(|table| table.id).collect(),
+            staged: StagedChanges::default(),
             key_index: KeyIndex::default(),
             receipts: Receipts::default(),
             closed: ClosedDays::default(),
@@ -203,6 +209,7 @@ impl AggregateState {
             !self.unpublished.contains(&name.table) || *is_empty && catalog.is_in_force(name.table)
         };
         let mut changed = self.fold.settle_with_rows(patch_rows);
+        self.staged.on_changed(changed.iter().map(|block| &block.name));
         let others =
             changed.extract_if(.., |block| !is_for_sinks(block) || !self.closed.changed(block, are_ours)).collect();
         (changed, others)

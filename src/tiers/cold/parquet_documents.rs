@@ -110,16 +110,17 @@ impl ParquetStore {
         })
     }
 
-    /// The note of a root with these files. `anew`: metric tables that begin from scratch.
-    pub(super) fn documents_note(&self, before: &Root, files: &[FileEntry], anew: &[MetricTableId]) -> DocumentsNote {
+    /// The note of the root `after`. `anew`: metric tables that begin from scratch.
+    pub(super) fn documents_note(&self, before: &Root, after: &Root, anew: &[MetricTableId]) -> DocumentsNote {
+        let (earlier, files) = (before.files_in_force(), after.files_in_force());
         let Some(mirror) = &self.mirror else {
             // They stay as they are.
-            return if files == before.files { before.documents.clone() } else { DocumentsNote::default() };
+            return if files == earlier { before.documents.clone() } else { DocumentsNote::default() };
         };
         // Rows of a metric that is not defined any more cannot be read. Two definitions of a metric have the same documents, so the
         // removals of one would hit the other.
         let is_lost = |file: &FileEntry| mirror.documents.table(file.table).is_none() || anew.contains(&file.table);
-        before.documents.following(mirror.documents.place(), (&before.files, files), is_lost)
+        before.documents.following(mirror.documents.place(), (&earlier, &files), is_lost)
     }
 
     /// Brings the documents towards the files of this root, as far as that is done soon. The next emission goes on from there.
@@ -131,7 +132,7 @@ impl ParquetStore {
         }
         let mut wait = mirror.wait;
         for _ in 0..STEPS {
-            let (note, files) = (&root.root.documents, &root.root.files);
+            let note = &root.root.documents;
             let shown = match &note.state {
                 DocumentState::AsFiles => break,
                 DocumentState::Unknown => None,
@@ -153,7 +154,7 @@ impl ParquetStore {
                 }
                 Progress::Working(_) | Progress::Failed(_) | Progress::Overtaken => return,
             };
-            let documents = DocumentsNote { version, ..note.clone() }.on_to(shown, files);
+            let documents = DocumentsNote { version, ..note.clone() }.on_to(shown, &root.root.files_in_force());
             let next = Root { documents, ..root.root.clone() };
             let Ok(Committed::Yes(next)) = self.objects.commit(partition, &root, next).await else { return };
             self.discard_unnamed(partition, (&root, &next), &[]).await;

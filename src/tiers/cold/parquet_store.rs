@@ -15,6 +15,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
 use holdfast_model::id::PartitionId;
 use holdfast_model::metric::MetricTable;
+use holdfast_model::staged_copy::cold_tables;
 use holdfast_model::window::Calendar;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -58,7 +59,7 @@ pub(super) fn decoded<T>(path: String, decode: impl FnOnce() -> Result<T, CodecE
 }
 
 fn defined(catalog: &Catalog) -> impl Iterator<Item = (MetricTableId, Arc<MetricTable>)> {
-    catalog.metric_tables().iter().map(|table| (table.id, table.clone()))
+    cold_tables(catalog).map(|table| (table.id, table))
 }
 
 impl ParquetStore {

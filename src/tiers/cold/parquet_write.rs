@@ -89,7 +89,7 @@ impl ParquetStore {
                 return Err(TierError::Moved { tier: TIER, found: Tip::default() });
             }
         };
-        root.documents = self.documents_note(&before.root, &root.files, &sink_write.anew);
+        root.documents = self.documents_note(&before.root, &root, &sink_write.anew);
         let after = match self.objects.commit(partition, &before, root).await? {
             Committed::Yes(after) => after,
             Committed::No(found) => {
@@ -136,10 +136,13 @@ impl ParquetStore {
         let staged = before.staged(version).to_vec();
         let (mut files, earlier) = match commit {
             RootChange::Stage | RootChange::Replace => (staged, Vec::new()),
-            // Files of a metric that is not defined any more are of no use.
+            // Files of a metric that is not defined any more are of no use, nor those of a copy that is not kept up.
             RootChange::Merge => {
-                let is_of_use =
-                    |file: &&FileEntry| self.table(file.table).is_ok() && !sink_write.anew.contains(&file.table);
+                let goes_on = |table| sink_write.record.as_ref().is_some_and(|record| record.is_staged_copy(table));
+                let is_of_use = |file: &&FileEntry| {
+                    let is_given_up = before.is_staged_copy(file) && !goes_on(file.table);
+                    self.table(file.table).is_ok() && !sink_write.anew.contains(&file.table) && !is_given_up
+                };
                 (before.files.iter().filter(is_of_use).cloned().collect(), staged)
             }
         };

@@ -107,6 +107,15 @@ impl Root {
         if self.staged.version == version { &self.staged.files } else { &[] }
     }
 
+    pub fn is_staged_copy(&self, file: &FileEntry) -> bool {
+        self.state.record.as_ref().is_some_and(|record| record.is_staged_copy(file.table))
+    }
+
+    /// Those that documents are to show.
+    pub fn files_in_force(&self) -> Vec<FileEntry> {
+        self.files.iter().filter(|file| !self.is_staged_copy(file)).cloned().collect()
+    }
+
     /// A file may be there several times.
     pub fn all_files(&self) -> impl Iterator<Item = &FileEntry> {
         let (from, to) = match &self.documents.state {

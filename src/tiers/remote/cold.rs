@@ -12,6 +12,7 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::PartitionId;
 use holdfast_model::rows::decode_rows;
+use holdfast_model::staged_copy::cold_tables;
 use holdfast_net::envelope::Message;
 
 use super::client::RemoteStore;
@@ -27,7 +28,7 @@ pub struct RemoteCold {
 }
 
 fn schemas(catalog: &Catalog) -> impl Iterator<Item = (MetricTableId, SchemaRef)> {
-    catalog.metric_tables().iter().map(|table| (table.id, table.schema.clone()))
+    cold_tables(catalog).map(|table| (table.id, table.schema.clone()))
 }
 
 impl RemoteCold {

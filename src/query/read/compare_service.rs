@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_model::id::Epoch;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_runtime::present_catalog::PresentCatalog;
 use holdfast_tiers::{SinkQuery, SinkRead};
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, error};
 
 use super::blocks::{BlockOrigin, ReadKey};
-use super::comparison::{ComparisonOutcome, compare};
+use super::comparison::{ComparisonOutcome, compare, written_since};
 use super::differences::Differences;
 use super::reader_service::BlockReader;
 use super::reading::PartitionRead;
@@ -69,8 +70,8 @@ impl Comparer {
         (is_cached && read.block_count() <= MAX_BLOCKS).then(|| read.key.clone())
     }
 
-    /// Compares in the background, unless a comparison is running.
-    pub fn start(self: &Arc<Self>, key: ReadKey) {
+    /// Compares in the background, unless a comparison is running. `since`: as in `ReadRequirement`.
+    pub fn start(self: &Arc<Self>, key: ReadKey, since: Epoch) {
         let started_ms = self.reader.clock.now_ms();
         if started_ms < self.not_before_ms.load(Ordering::Relaxed) {
             return;
@@ -78,7 +79,7 @@ impl Comparer {
         let Ok(permit) = self.running.clone().try_acquire_owned() else { return };
         let comparer = self.clone();
         tokio::spawn(async move {
-            comparer.compare(key).await;
+            comparer.compare(key, since).await;
             let (ended_ms, percent) = (comparer.reader.clock.now_ms(), comparer.reader.settings.compare_percent.max(1));
             let rest_ms = (ended_ms - started_ms).max(0) * 100 / i64::from(percent);
             comparer.not_before_ms.store(ended_ms + rest_ms, Ordering::Relaxed);
@@ -86,13 +87,13 @@ impl Comparer {
         });
     }
 
-    async fn compare(&self, key: ReadKey) {
+    async fn compare(&self, key: ReadKey, since: Epoch) {
         // Alternate between the fallbacks.
         let origin = if self.compared.get().is_multiple_of(2) { BlockOrigin::Hot } else { BlockOrigin::State };
         self.compared.inc();
-        let Some(fallback_read) = self.read(origin, &key).await else { return };
+        let Some(fallback_read) = self.read(origin, &key, since).await else { return };
         for _ in 0..TRIES {
-            let Some(cache) = self.read(BlockOrigin::Cache, &key).await else { return };
+            let Some(cache) = self.read(BlockOrigin::Cache, &key, since).await else { return };
             let catalog = self.catalog.now();
             let Some(table) = catalog.metric_tables().iter().find(|table| table.id == key.table) else { return };
             match compare(&cache, &fallback_read, &table.schema) {
@@ -110,14 +111,15 @@ impl Comparer {
         }
     }
 
-    /// `None`: the origin is down, which is reported elsewhere.
-    async fn read(&self, origin: BlockOrigin, key: &ReadKey) -> Option<SinkRead> {
+    /// `None`: the origin is down, which is reported elsewhere, or does not have the metric yet.
+    async fn read(&self, origin: BlockOrigin, key: &ReadKey, since: Epoch) -> Option<SinkRead> {
         let query = SinkQuery { table: key.table, keys: key.keys.clone(), days: key.days.clone() };
         let limit = self.reader.settings.deadline.duration();
         let mut read = timeout(limit, self.reader.read_origin(origin, key.partition, query)).await.ok()?.ok()?;
         read.drop_superseded();
         read.drop_omitted(key.table, &key.days);
-        Some(read)
+        // An owner's blocks have no versions, and none is left from earlier.
+        if origin == BlockOrigin::State { Some(read) } else { written_since(read, since) }
     }
 
     fn report(&self, table: &str, origin: BlockOrigin, what: String) {

@@ -9,6 +9,7 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use holdfast_model::block::BlockKey;
 use holdfast_model::codec::CodecError;
+use holdfast_model::id::Epoch;
 use holdfast_model::quality::{Record, state_of};
 use holdfast_model::rows::decode_rows;
 use holdfast_tiers::SinkRead;
@@ -56,6 +57,12 @@ pub fn compare(cache: &SinkRead, other: &SinkRead, schema: &SchemaRef) -> Result
     }
 }
 
+/// A sink may keep blocks of a metric that was dropped and defined again. No query reads them, so they are no difference.
+pub fn written_since(mut read: SinkRead, since: Epoch) -> Option<SinkRead> {
+    read.blocks.retain(|(_, block)| block.version.epoch >= since);
+    (read.record.as_ref()?.version.epoch >= since).then_some(read)
+}
+
 fn complete_record(read: &SinkRead) -> Option<&Record> {
     let record = read.record.as_deref().filter(|record| record.is_complete());
     record.filter(|_| read.is_covered() && !read.is_incomplete())
@@ -73,7 +80,7 @@ mod tests {
     use super::*;
     use crate::fixture::{self, row};
     use holdfast_model::block::StoredBlock;
-    use holdfast_model::id::{Epoch, Tip};
+    use holdfast_model::id::Tip;
     use holdfast_model::quality::EMISSION_BITS;
     use holdfast_model::rows::{Compression, encode_rows};
 
@@ -120,6 +127,15 @@ mod tests {
         assert_eq!(compared(&cache, &SinkRead::default()), ComparisonOutcome::Incomparable);
         let incomplete = SinkRead { absent: (1..=2).into(), ..read(1, 9, &[]) };
         assert_eq!(compared(&cache, &incomplete), ComparisonOutcome::Incomparable);
+    }
+
+    #[test]
+    fn blocks_from_before_a_metric_was_defined_again_are_no_difference() {
+        let mut cache = read(3, 1, &[(1, 10, 1), (2, 20, 1)]);
+        cache.blocks[1].1.version = version(1, 50);
+        let cache = written_since(cache, 3).expect("its owner has the metric");
+        assert_eq!(compared(&cache, &read(3, 1, &[(1, 10, 1)])), ComparisonOutcome::Same(1));
+        assert!(written_since(cache, 4).is_none());
     }
 
     #[test]

@@ -428,7 +428,8 @@ impl QueryService {
         let evidence = || reads.iter().map(|it| &it.evidence).chain(streamed.iter().flat_map(|it| &it.evidence));
         let mut quality = query.quality(evidence(), catalog, &self.reader.deletions, self.modes(), self.now_ms());
         if let Some(key) = self.comparer.choose(&reads) {
-            self.comparer.start(key);
+            let since = (self.table_since)(key.table);
+            self.comparer.start(key, since);
         }
         let stored_bytes: usize = reads.iter().map(PartitionRead::stored_bytes).sum();
         let read_bytes = stored_bytes + streamed.as_ref().map_or(0, |it| it.read_bytes);

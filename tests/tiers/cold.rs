@@ -197,11 +197,26 @@ fn other_tools_do_not_find_a_staged_copy_among_the_files_of_its_metric() {
     let mut owner = Owner::new(cold.clone(), &catalog, 1, [((1, 1), 5)].into());
     owner.emit(1, true);
     wait(cold.write(P0, with_staged_copy(&catalog, owner.tip, owner.base()))).unwrap();
-    let files = |table: &str| {
-        let folders = fs::read_dir(dir.path()).unwrap().map(|partition| partition.unwrap().path().join(table));
-        folders.flat_map(fs::read_dir).flatten().count()
-    };
-    assert_eq!((files("gmv_day"), files("gmv_day.staged")), (1, 1));
+    assert_eq!((file_count(&dir, "gmv_day"), file_count(&dir, "gmv_day.staged")), (1, 1));
+}
+
+#[test]
+fn files_of_a_definition_that_the_node_has_forgotten_go_with_the_next_emission() {
+    let (dir, before) = (TempDir::new().unwrap(), gmv(&GMV));
+    let mut owner = Owner::new(Arc::new(open(&dir, &before)), &before, 1, [((1, 1), 5)].into());
+    owner.emit(1, true);
+    wait(owner.cold.write(P0, with_staged_copy(&before, owner.tip, owner.base()))).unwrap();
+    drop(owner);
+    let mut select = GMV;
+    select[0] = "count(*) filter (where piece > 0) as orders";
+    let after = gmv(&select);
+    Owner::new(Arc::new(open(&dir, &after)), &after, 2, [((1, 1), 6)].into()).emit(1, true);
+    assert_eq!((file_count(&dir, "gmv_day"), file_count(&dir, "gmv_day.staged")), (1, 0));
+}
+
+fn file_count(dir: &TempDir, table: &str) -> usize {
+    let folders = fs::read_dir(dir.path()).unwrap().map(|partition| partition.unwrap().path().join(table));
+    folders.flat_map(fs::read_dir).flatten().count()
 }
 
 fn whatever_owners_write_is_read_back(cold: Arc<dyn Cold>, catalog: &Catalog) {

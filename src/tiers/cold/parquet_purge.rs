@@ -36,7 +36,7 @@ impl ParquetStore {
 }
 
 /// The inverse of `file_path`.
-fn made_by(path: &str) -> Option<(Tip, u32)> {
+pub(super) fn made_by(path: &str) -> Option<(Tip, u32)> {
     let (_, numbers) = path.strip_suffix(".parquet")?.rsplit_once('.')?;
     let [epoch, number, file] = numbers.split('-').collect::<Vec<_>>()[..] else { return None };
     Some((Tip::new(epoch.parse().ok()?, number.parse().ok()?), file.parse().ok()?))

@@ -18,6 +18,7 @@ use super::parquet_file::{self, ParquetFile};
 use super::parquet_objects::{
     Committed, NumberedRoot, REQUESTS, ReadError, file_path, root_number, root_path, unavailable,
 };
+use super::parquet_purge::made_by;
 use super::parquet_store::{ParquetStore, decoded};
 use super::root::{Root, RootChange, Staged};
 use super::{BlockPlace, TIER};
@@ -113,11 +114,21 @@ impl ParquetStore {
         (before, after): (&NumberedRoot, &NumberedRoot),
         made: &[FileEntry],
     ) {
-        // Files of a metric that is not defined any more are removed by `sweep`.
-        let path = |file: &FileEntry| Some(file_path(partition, &self.table(file.table).ok()?.name, file));
         let named: HashSet<_> = after.root.all_files().map(|file| file.made_by).collect();
         let unnamed = before.root.all_files().chain(made).filter(|file| !named.contains(&file.made_by));
-        let mut unneeded: BTreeSet<String> = unnamed.filter_map(path).collect();
+        let (mut unneeded, mut without_path) = (BTreeSet::new(), HashSet::new());
+        for file in unnamed {
+            match self.table(file.table) {
+                Ok(table) => unneeded.insert(file_path(partition, &table.name, file)),
+                Err(_) => without_path.insert(file.made_by),
+            };
+        }
+        // Their metric is not defined any more, but other tools would count them beside its next definition.
+        // If the list fails, `sweep` finds them.
+        if !without_path.is_empty() {
+            let paths = self.objects.list(partition).await.into_iter().flatten().map(|file| file.path);
+            unneeded.extend(paths.filter(|path| made_by(path).is_some_and(|made| without_path.contains(&made))));
+        }
         unneeded.extend((before.number > 0).then(|| root_path(partition, before.number)));
         self.objects.discard(partition, unneeded.into_iter().collect()).await;
     }

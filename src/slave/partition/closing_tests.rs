@@ -141,7 +141,7 @@ impl World {
                     self.cold_emissions += usize::from(write.record.is_some());
                     write.blocks =
                         write.blocks.iter().flat_map(|(name, block)| self.split(name.table, block)).collect();
-                    // Unlike hot, cold also drops what this owner has written of these tables.
+                    // Cold drops what it had of these tables, which `MemoryHot` does not.
                     let version = write.record.as_ref().map(|record| record.version);
                     let blocks = write.anew.iter().flat_map(|table| self.read(name, *table).blocks);
                     let is_written = |name: &BlockKey| write.blocks.iter().any(|(written, _)| written == name);

@@ -123,6 +123,7 @@ proptest! {
                 6 => world.define(&catalogs[1]),
                 7 | 8 => world.is_cold_failing = seed % 2 == 0,
                 9 => world.sinks[SinkName::Cold as usize] = MemoryHot::new(8),
+                10 => world.owner.state.is_rewritten = true,
                 _ => world.pass((seed % 300) as i64),
             }
             world.run((seed >> 50) as usize % 40);

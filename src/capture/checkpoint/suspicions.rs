@@ -99,6 +99,14 @@ impl TableSuspicions {
         }
     }
 
+    /// Only the follower that saw a passing partition would have learnt where it ends. So a verification has to clear it.
+    pub fn on_new_follower(&mut self) {
+        let passing = self.open.get_mut(&SuspicionCause::PassingPartition);
+        if let Some(open) = passing.filter(|open| open.stage == SuspicionStage::Lasting) {
+            open.stage = SuspicionStage::Closable;
+        }
+    }
+
     /// What outlasts a reading.
     pub fn after_reading(&self) -> Self {
         let open = self.open().filter(|(cause, _)| *cause == AMBIGUOUS).collect();
@@ -180,6 +188,17 @@ mod tests {
         assert_eq!(raise(&mut suspicions, 5).map(|gap| gap.number), Some(11));
         suspicions.closed(SWAP, first);
         assert_eq!(suspicions.open().count(), 1);
+    }
+
+    #[test]
+    fn i4_a_passing_partition_whose_follower_has_ended_is_cleared_by_a_verification() {
+        let (mut suspicions, cause) = (TableSuspicions::default(), SuspicionCause::PassingPartition);
+        let gap = suspicions.raise(cause, None, None, 10).expect("it is the first");
+        assert!(!suspicions.need_verification() && !suspicions.begin_closing(cause, gap));
+        suspicions.on_new_follower();
+        assert!(suspicions.need_verification());
+        suspicions.begin_verification();
+        assert!(suspicions.begin_closing(cause, gap));
     }
 
     #[test]

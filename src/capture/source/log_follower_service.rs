@@ -27,6 +27,7 @@ use crate::blocking_error::BlockingError;
 use crate::cascade::parent_deletes::{CascadeLink, cascade_links};
 use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
 use crate::compare::old_inserts::OldInserts;
 use crate::interface::{ChangeSource, CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
@@ -132,6 +133,9 @@ impl LogFollower {
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
         let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
         let openings = parts.tables.iter().flat_map(openings).collect();
+        for captured in &parts.tables {
+            parts.known.suspicions(&captured.table.name, TableSuspicions::on_new_follower);
+        }
         for (table, saved) in &at.readings {
             parts.known.suspicions(table, |it| it.inserts.rewind_to(&saved.suspicions.inserts));
         }

@@ -1,4 +1,4 @@
-//! What a standby remembers of where its partitions' rows are, for queries that find no owner. Pure.
+//! What the nodes of a partition's owner and standby remember of where its rows are, for queries that find no owner. Pure.
 //!
 //! Invariant: it gives exactly what an owner once said, with that owner's record, and never a row of a key that is deleted by now.
 

@@ -136,7 +136,8 @@ impl StandbyRows {
         let (catalog, known) = (parts.catalog.now(), lock(&self.last).digests(partition));
         let request =
             FollowRows { partition, tables: catalog.tables().iter().map(|it| it.name.clone()).collect(), known };
-        let (task, local) = (Task::Compute(partition), owners_rows(states.clone(), request.clone()));
+        let task = Task::Compute(partition);
+        let local = owners_rows(states.clone(), request.clone());
         if let Ok(FollowedRows(Some(updates))) =
             router.read_owner::<FollowRowsRpc>(&task, || request, local, CALL_TIMEOUT).await
         {

@@ -108,7 +108,8 @@ impl ColdReading {
                 (None, true) => return ColdStep::Done(Err(nothing())),
             },
         };
-        let (rows, is_owner_busy) = (read.rows, self.is_owner_busy);
+        let rows = read.rows;
+        let is_owner_busy = self.is_owner_busy;
         ColdStep::Done(Ok(ColdAnswer { record, rows, written_by, newer, is_current, is_owner_busy, is_staged_copy }))
     }
 

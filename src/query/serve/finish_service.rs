@@ -210,7 +210,7 @@ impl QueryService {
         // The next run needs it.
         first.share = None;
         let request = QueryRequest { document: None, ..request };
-        // Unasked, consistency is not worth the wait for new owners.
+        // Only a query that requires consistency waits for new owners.
         let newest_epoch = || if request.requirement.consistent { (self.newest_epoch)() } else { 0 };
         let given_up = without_new_owner(started.at.elapsed() + COMMIT_PATIENCE, newest_epoch);
         // Partitions that know the source's commits will share one, once an owner that has just moved can answer.

@@ -275,7 +275,7 @@ impl SinkWriter {
         self.written.is_some()
     }
 
-    /// The record of the last such emission.
+    /// The record of this owner's last finished emission.
     pub fn written(&self) -> Option<&Record> {
         self.written.as_ref()
     }

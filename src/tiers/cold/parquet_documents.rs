@@ -112,7 +112,8 @@ impl ParquetStore {
 
     /// The note of the root `after`. `anew`: metric tables that begin from scratch.
     pub(super) fn documents_note(&self, before: &Root, after: &Root, anew: &[MetricTableId]) -> DocumentsNote {
-        let (earlier, files) = (before.files_in_force(), after.files_in_force());
+        let earlier = before.files_in_force();
+        let files = after.files_in_force();
         let Some(mirror) = &self.mirror else {
             // They stay as they are.
             return if files == earlier { before.documents.clone() } else { DocumentsNote::default() };

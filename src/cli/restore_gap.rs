@@ -40,7 +40,8 @@ fn has_more(later: &CountedPushes, chosen: &CountedPushes, begun_ms: i64) -> boo
         | BatchKind::Retraction { .. }
         | BatchKind::MqOffsets
         | BatchKind::LossMarker { .. }
-        | BatchKind::GapNote { .. } => false,
+        | BatchKind::GapNote { .. }
+        | BatchKind::View => false,
     })
 }
 

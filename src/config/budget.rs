@@ -54,6 +54,7 @@ const SHARES: &[(&str, u64)] = &[
     // These refuse a request that needs more, so they shrink last.
     ("gate.request_memory", 8),
     ("capture.join_memory", 4),
+    ("query.view_memory", 6),
     ("query.scan_limit", 8),
     ("query.work_memory", 6),
     ("query.unread_memory", 8),

@@ -93,6 +93,9 @@ pub struct Config {
     /// As in `DefinitionSet`. No file has them.
     #[serde(skip)]
     pub answering: Vec<MetricConfig>,
+    /// Those of the maintained views. No file has them.
+    #[serde(skip)]
+    pub view_tables: Vec<TableConfig>,
     /// Sources with `dropped = true`, which are not in `sources`.
     #[serde(skip)]
     pub dropped_sources: Vec<SourceSettings>,
@@ -112,7 +115,7 @@ impl Config {
             .chain(self.dropped_sources.iter().map(|source| dropped(&source.name)))
             .collect();
         DefinitionSet {
-            tables: self.tables.clone(),
+            tables: [&self.tables[..], &self.view_tables].concat(),
             metrics: self.metrics.clone(),
             sources,
             answering: self.answering.clone(),
@@ -232,7 +235,7 @@ impl Loaded {
             layers.locate(&mistake.path, &mistake.reason, None)
         })?;
         let catalog =
-            check(&config).map_err(|mistake| layers.locate(&mistake.path, &mistake.reason, mistake.within))?;
+            check(&mut config).map_err(|mistake| layers.locate(&mistake.path, &mistake.reason, mistake.within))?;
         config.dropped_sources = config.sources.extract_if(.., |it| it.dropped).collect();
         let folder = config.layers.insert(layers).folder();
         Ok(Self { config, catalog, folder })
@@ -248,7 +251,8 @@ impl Loaded {
     pub fn with_definitions(&self, definitions: DefinitionSet) -> Result<Self, String> {
         let DefinitionSet { tables, metrics, sources, answering, alerts: alert_rules, views, .. } = definitions;
         let DefinitionSet { money, measures, dimensions, dashboards, .. } = definitions;
-        let config = Config { tables, metrics, answering, alert_rules, views, ..self.config.clone() };
+        let (view_tables, tables) = tables.into_iter().partition(TableConfig::is_of_view);
+        let config = Config { tables, view_tables, metrics, answering, alert_rules, views, ..self.config.clone() };
         let mut config = Config { money, measures, dimensions, dashboards, ..config };
         if !sources.is_empty() {
             let (dropped, captured): (Vec<_>, Vec<_>) = sources.into_iter().partition(|it| it.dropped);
@@ -256,7 +260,7 @@ impl Loaded {
             config.sources =
                 captured.into_iter().map(|it| SourceSettings::selected(it, &self.config.sources)).collect();
         }
-        let catalog = check(&config).map_err(|mistake| format!("{}: {}", mistake.path, mistake.reason))?;
+        let catalog = check(&mut config).map_err(|mistake| format!("{}: {}", mistake.path, mistake.reason))?;
         Ok(Self { config, catalog, folder: self.folder.clone() })
     }
 }
@@ -278,7 +282,27 @@ impl Mistake {
 /// More partitions cost more than they spread.
 const MOST_PARTITIONS: u16 = 4096;
 
-fn check(config: &Config) -> Result<Catalog, Mistake> {
+/// Also sets the tables of the maintained views.
+fn check(config: &mut Config) -> Result<Catalog, Mistake> {
+    check_settings(config)?;
+    if let Some(index) = config.tables.iter().position(TableConfig::is_of_view) {
+        let error = SchemaError::new(&config.tables[index].name, "view_digest", "there is no such key".into());
+        return Err(definition_mistake(config, CatalogError::Table(error)));
+    }
+    let is_of_view =
+        |metric: &&MetricConfig| config.views.iter().any(|view| view.name.eq_ignore_ascii_case(&metric.table));
+    let of_tables = || config.metrics.iter().filter(|metric| !is_of_view(metric)).cloned().collect::<Vec<_>>();
+    let planned = views::plan(config, || catalog_of(config, &config.tables, &of_tables()))?;
+    config.view_tables.clone_from(&planned.tables);
+    let mut catalog = catalog_of(config, &config.definitions().tables, &config.metrics)?;
+    views::add(&config.views, planned, &mut catalog)?;
+    dashboards::add(&mut catalog)?;
+    http::check_bound_tokens(&config.http, &catalog)?;
+    alerts::check(config, &catalog)?;
+    Ok(catalog)
+}
+
+fn check_settings(config: &Config) -> Result<(), Mistake> {
     let cluster = &config.cluster;
     let complain = |keys, reason: String| Err(Mistake::new(path(keys), reason));
     if cluster.name.trim().is_empty() {
@@ -327,11 +351,15 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
         return complain(["slave", "remember_requests_most"], reason);
     }
     http::check_access(&config.http)?;
-    config.mysql.check(&config.http)?;
+    config.mysql.check(&config.http)
+}
+
+/// With sources, and without views.
+fn catalog_of(config: &Config, tables: &[TableConfig], metrics: &[MetricConfig]) -> Result<Catalog, Mistake> {
+    let cluster = &config.cluster;
     let calendar = Calendar::new(&cluster.timezone)
         .map_err(|error| Mistake::new(path(["cluster", "timezone"]), error.to_string()))?;
-    let mut catalog =
-        Catalog::new(&config.tables, &config.metrics, calendar).map_err(|error| definition_mistake(config, error))?;
+    let mut catalog = Catalog::new(tables, metrics, calendar).map_err(|error| definition_mistake(config, error))?;
     catalog.name_database(&cluster.name);
     catalog.collate_by(config.query.collation);
     for earlier in &config.answering {
@@ -346,10 +374,6 @@ fn check(config: &Config) -> Result<Catalog, Mistake> {
     }
     check_origins(config, &catalog)?;
     catalog.present_with(config.definitions().presentation());
-    views::add(&config.views, &mut catalog)?;
-    dashboards::add(&mut catalog)?;
-    http::check_bound_tokens(&config.http, &catalog)?;
-    alerts::check(config, &catalog)?;
     Ok(catalog)
 }
 
@@ -389,6 +413,9 @@ fn add_source(
     }
     for captured in captured_tables(source, catalog)? {
         let name = captured.table.name.clone();
+        if captured.table.is_of_view() {
+            return Err(("tables", format!("'{name}' is a maintained view; a source fills only a [[table]]")));
+        }
         if let Some(stream) = catalog.stream(&name).filter(|_| captured.table.source_column().is_none()) {
             let column = "server = { type = \"text\", from = \"@source\" }";
             let way_out = format!(
@@ -425,6 +452,10 @@ fn definition_mistake(config: &Config, error: CatalogError) -> Mistake {
             let index = config.metrics.iter().rposition(|candidate| candidate.name == metric);
             let mut place = entry("metric", index, field);
             let MetricError::Sql(error) = error else {
+                let table = index.map(|index| &config.metrics[index].table).filter(|_| field == "table");
+                if let Some(view) = config.views.iter().find(|view| Some(&view.name) == table && !view.maintained) {
+                    return Mistake::new(place, format!("'{}' is a plain view; give it maintained = true", view.name));
+                }
                 return Mistake::new(place, error.to_string());
             };
             let selects = index.map_or(&[][..], |index| &config.metrics[index].select);

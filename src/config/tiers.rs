@@ -227,6 +227,11 @@ const COLD_SERVICES: [TierKind; 3] = [TierKind::S3, TierKind::Elasticsearch, Tie
 pub type TierComplaint = (&'static str, &'static str, String);
 
 impl TierSettings {
+    /// If services do all the rest, nobody need run a node for the embedded cold tier.
+    pub fn has_cold(&self) -> bool {
+        self.kinds().into_iter().any(|(tier, kind)| (tier == "cold") != (kind == TierKind::Embedded))
+    }
+
     /// The kind of each tier, by its name.
     pub fn kinds(&self) -> [(&'static str, TierKind); 5] {
         let Self { mq, kv, hot, cache, cold, .. } = self;

@@ -25,7 +25,8 @@ impl ActorEpoch {
     /// Attempts within one assignment.
     pub const ATTEMPTS: u32 = 20;
     /// Restarts within one attempt.
-    const RESTARTS: Epoch = 50_000;
+    pub const MOST_RESTARTS: u32 = 50_000;
+    const RESTARTS: Epoch = Self::MOST_RESTARTS as Epoch;
     const NUMBERS_OF_AN_ASSIGNMENT: Epoch = Self::RESTARTS * Self::ATTEMPTS as Epoch;
 
     /// For the first actor of an attempt.

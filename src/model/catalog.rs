@@ -13,6 +13,7 @@ use super::collation::Collation;
 use super::dashboard::Presentation;
 use super::id::SourceId;
 use super::inheritance::Inheritance;
+use super::maintained_view::MaintainedView;
 use super::metric::{Metric, MetricConfig, MetricError, MetricTable};
 use super::money::Money;
 use super::row_choice;
@@ -52,7 +53,9 @@ pub struct Catalog {
     staged_tables: Vec<Arc<MetricTable>>,
     /// The rows of each table.
     row_tables: Vec<Arc<MetricTable>>,
+    /// Without the maintained ones, which queries read as tables.
     views: Vec<Arc<View>>,
+    maintained_views: Vec<Arc<MaintainedView>>,
     /// Generated for measures, and listed nowhere.
     converting_views: Vec<Arc<View>>,
     presentation: Arc<Presentation>,
@@ -85,6 +88,7 @@ impl Catalog {
             staged_tables: Vec::new(),
             row_tables: Vec::new(),
             views: Vec::new(),
+            maintained_views: Vec::new(),
             converting_views: Vec::new(),
             presentation: Arc::default(),
             streams: BTreeMap::new(),
@@ -152,13 +156,16 @@ impl Catalog {
 
     /// Then it has no commits, and no database to be compared with.
     pub fn is_from_topic(&self, table: &str) -> bool {
-        self.topic_tables.contains_key(table)
+        match self.maintained_view(table) {
+            Some(view) => view.inputs.iter().any(|input| self.is_from_topic(&input.name)),
+            None => self.topic_tables.contains_key(table),
+        }
     }
 
     /// A captured table takes them only as exports of its earlier days.
     pub fn takes_pushed_rows(&self, table: &str) -> bool {
         let takes_exports = self.table(table).is_some_and(|table| table.history.captured_from().is_some());
-        takes_exports || self.streams(table).next().is_none()
+        takes_exports || self.streams(table).next().is_none() && self.maintained_view(table).is_none()
     }
 
     /// The first stream in which a table's changes come, without its incarnation; `None`: its rows are pushed.
@@ -259,6 +266,24 @@ impl Catalog {
 
     pub fn view(&self, name: &str) -> Option<&Arc<View>> {
         find(&self.views, name, |view| &view.name).or_else(|| find(&self.converting_views, name, |view| &view.name))
+    }
+
+    /// Its table is one of this catalog's.
+    pub fn add_maintained_view(&mut self, view: MaintainedView) {
+        self.maintained_views.push(Arc::new(view));
+    }
+
+    pub fn maintained_views(&self) -> &[Arc<MaintainedView>] {
+        &self.maintained_views
+    }
+
+    pub fn maintained_view(&self, name: &str) -> Option<&Arc<MaintainedView>> {
+        find(&self.maintained_views, name, |view| &view.table.name)
+    }
+
+    /// The tables that a table's rows come from: a maintained view's inputs, or else itself.
+    pub fn origins<'a>(&'a self, table: &'a Arc<Table>) -> &'a [Arc<Table>] {
+        self.maintained_view(&table.name).map_or(std::slice::from_ref(table), |view| &view.inputs)
     }
 
     /// Its name is not a plain one, so no other view has it.
@@ -412,7 +437,7 @@ impl Catalog {
         Some(metrics.filter_map(needed).fold(rows.first_stored_day(today)?, Day::min))
     }
 
-    /// Changes with any change of a table or a metric. Views are not part of it: nothing stored depends on them.
+    /// Changes with any change of a table or a metric. Of views, only the tables of the maintained ones are part of it.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }

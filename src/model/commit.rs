@@ -95,6 +95,15 @@ impl ShownCommits {
     pub fn of(record: &Record, source: &str) -> Option<Self> {
         record.commits.iter().find(|commits| *commits.source == *source).map(|commits| commits.shown)
     }
+
+    /// The same for one of the source's tables. A maintained view shows only the commit of its last step.
+    pub fn of_table(record: &Record, source: &str, table: &str) -> Option<Self> {
+        record.view(table).map_or_else(|| Self::of(record, source), |view| view.commit.map(Self::only))
+    }
+
+    pub fn only(commit: Commit) -> Self {
+        Self { reached: commit, whole_from: Some(commit.position) }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +115,10 @@ pub struct SourceCommits {
 impl Catalog {
     /// The source whose commits a table follows. `None`: it is pushed, is from a topic, or has several.
     pub fn only_source(&self, table: &str) -> Option<&str> {
+        if let Some(view) = self.maintained_view(table) {
+            let mut sources = view.inputs.iter().map(|input| self.only_source(&input.name));
+            return sources.next()?.filter(|first| sources.all(|other| other == Some(first)));
+        }
         let mut sources = self.sources(table);
         sources.next().filter(|first| sources.all(|other| other == *first) && !self.is_from_topic(table))
     }

@@ -14,6 +14,7 @@ use super::block::MetricTableId;
 use super::catalog::Catalog;
 use super::dashboard::{DashboardConfig, Presentation};
 use super::left_out::keep_left_out;
+use super::maintained_view;
 use super::measure::{DimensionConfig, MeasureConfig};
 use super::metric::MetricConfig;
 use super::money::Money;
@@ -118,8 +119,11 @@ impl DefinitionSet {
 
     /// These definitions, as they are put in force after others.
     pub fn following(mut self, before: &Self) -> Self {
+        let of_views = self.tables.extract_if(.., |table| table.is_of_view()).collect();
         keep_left_out(&before.tables, &mut self.tables);
         let mut now = self.in_order_of(before);
+        let stored: Vec<_> = before.tables.iter().filter(|table| table.is_of_view()).cloned().collect();
+        now.tables.extend(maintained_view::following(&stored, of_views, &now.views));
         // Whoever puts them in force says what is wrong with them.
         let Ok(mut catalog) = Catalog::new(&now.tables, &now.metrics, Calendar::utc()) else { return now };
         now.keep_shards(before, &catalog);
@@ -207,6 +211,9 @@ impl DefinitionSet {
             let Some(before) = self.tables.iter().find(|it| it.first_name() == table.first_name()) else { continue };
             let renamed = renamed(before, table);
             let reads_otherwise = (&table.columns, &table.datetime_zone) != (&before.columns, &before.datetime_zone);
+            if table.view_digest != before.view_digest {
+                say(format!("view '{}' is computed again; until then its answers are not exact", table.name));
+            }
             if renamed.is_empty() && before.stored() == table.stored() && reads_otherwise {
                 let when = if is_captured(table.first_name()) { ", and is read again" } else { " from now on" };
                 say(format!("table '{}' reads rows in another way{when}", table.name));
@@ -293,18 +300,25 @@ pub fn captured_sources(text: &str) -> Option<Vec<Arc<str>>> {
     (!sources.is_empty()).then(|| sources.into_iter().filter(|it| !it.dropped).map(|it| it.name.into()).collect())
 }
 
+/// The names of the maintained views in a `DefinitionSet` as JSON.
+pub fn maintained_views(text: &str) -> Vec<Arc<str>> {
+    let views = serde_json::from_str::<DefinitionSet>(text).map(|set| set.views).unwrap_or_default();
+    views.into_iter().filter(|view| view.maintained).map(|view| view.name.into()).collect()
+}
+
 /// Has this `DefinitionSet` as JSON anything that nodes of cluster version 5 cannot read?
 pub fn needs_version_6(text: &str) -> bool {
     let Ok(set) = serde_json::from_str::<DefinitionSet>(text) else { return false };
     let has_time = |name: &str| !set.tables.iter().any(|it| it.time.is_none() && it.name.eq_ignore_ascii_case(name));
     let is_new = |measure: &MeasureConfig| measure.needs_version_6() || !measure.from.as_deref().is_none_or(has_time);
     !set.money.minor_units.is_empty()
+        || set.views.iter().any(|view| view.maintained)
         || !set.money.factors.is_empty()
         || set.measures.values().any(is_new)
         || set.dashboards.iter().flat_map(|it| &it.tiles).any(|tile| tile.needs_version_6(has_time))
 }
 
-/// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts, views or dashboards.
+/// Of two `DefinitionSet`s as JSON. Slaves need not hear of a change of alerts, dashboards, or views without a table.
 pub fn differ_only_in_queries(one: &str, other: &str) -> bool {
     let without = |text| {
         let DefinitionSet { tables, metrics, sources, answering, .. } = serde_json::from_str(text).ok()?;

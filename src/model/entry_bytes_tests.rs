@@ -51,6 +51,7 @@ fn headers() -> Vec<(&'static str, BatchHeader)> {
             BatchKind::MqOffsets => "mq-offsets",
             BatchKind::LossMarker { .. } => "loss-marker",
             BatchKind::GapNote { .. } => "gap-note",
+            BatchKind::View => "view",
         };
         assert!(name.starts_with(kind), "{name} is taken for {kind}");
     }

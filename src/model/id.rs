@@ -79,6 +79,8 @@ pub enum BatchKind<'a> {
     LossMarker { epoch: Epoch },
     /// No rows and no span of its own: says how many changes of a captured stream are missing (see `gap_note`).
     GapNote { stream: &'a str, incarnation: u64 },
+    /// Changes of a maintained view (see `view_batch`). Its task makes up for any that are lost.
+    View,
 }
 
 /// The name of mq's offsets.
@@ -87,6 +89,8 @@ const MQ: &str = "mq";
 const PUSHED: &str = "push/";
 /// Before the stream that a gap note is about. No stream's name begins so.
 const GAP_NOTE: &str = "/shed/";
+/// Before the table of a maintained view. No other stream's name begins so.
+const VIEW: &str = "/view/";
 /// Behind the stream whose rows are retracted.
 const RETRACTION: &str = "/taken-back";
 
@@ -114,6 +118,8 @@ impl SourceId {
             }
         } else if let Some(stream) = name.strip_prefix(GAP_NOTE) {
             BatchKind::GapNote { stream, incarnation }
+        } else if name.starts_with(VIEW) {
+            BatchKind::View
         } else if let Some(stream) = name.strip_suffix(RETRACTION) {
             BatchKind::Retraction { stream }
         } else {
@@ -141,6 +147,14 @@ impl SourceId {
         Self::Stream { name: format!("{stream}{RETRACTION}").into(), incarnation }
     }
 
+    pub fn view(table: &str) -> Self {
+        Self::Stream { name: format!("{VIEW}{table}").into(), incarnation: 0 }
+    }
+
+    pub fn is_view(&self) -> bool {
+        self.kind() == BatchKind::View
+    }
+
     /// The source of gap notes about `stream`.
     pub fn gap_note(stream: &str, incarnation: u64) -> Self {
         Self::Stream { name: format!("{GAP_NOTE}{stream}").into(), incarnation }
@@ -164,7 +178,8 @@ impl SourceId {
             BatchKind::Captured { .. }
             | BatchKind::Retraction { .. }
             | BatchKind::MqOffsets
-            | BatchKind::GapNote { .. } => false,
+            | BatchKind::GapNote { .. }
+            | BatchKind::View => false,
         }
     }
 

@@ -9,9 +9,10 @@ use super::table_history::NEVER_ARCHIVED;
 pub fn keep_left_out(before: &[TableConfig], now: &mut Vec<TableConfig>) -> Vec<String> {
     let is_among =
         |all: &[TableConfig], table: &TableConfig| all.iter().any(|it| it.first_name() == table.first_name());
-    let has_new_table = now.iter().any(|table| !is_among(before, table));
+    // The tables of views follow from their SQL.
+    let has_new_table = now.iter().any(|table| !table.is_of_view() && !is_among(before, table));
     let mut kept = Vec::new();
-    for earlier in before {
+    for earlier in before.iter().filter(|table| !table.is_of_view()) {
         match now.iter_mut().find(|table| table.first_name() == earlier.first_name()) {
             Some(table) => {
                 keep_columns(earlier, table, &mut kept);

@@ -12,6 +12,7 @@ use super::omitted_days::OmittedTable;
 use super::row_choice::RowChoices;
 use super::schema::Table;
 use super::staged_copy::StagedCopy;
+use super::view_batch::ViewProgress;
 use super::zone_rules::RulesMark;
 
 /// The lower bits of a version's number count the emissions of one state; the upper bits count the owner's states.
@@ -55,6 +56,8 @@ pub struct Record {
     /// How many of the partition's keys its owner had deleted. Records without sections do not say.
     pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
+    /// The maintained views that have been computed.
+    pub views: Vec<ViewProgress>,
     /// Only cold has any.
     pub staged_copies: Vec<StagedCopy>,
     /// The owner has undone later changes, to show an earlier commit.
@@ -69,6 +72,15 @@ impl Record {
     pub fn shows(&self, state: (Epoch, u64)) -> bool {
         let (epoch, number) = state_of(self.version);
         epoch == state.0 && number >= state.1 && self.unavailable.is_empty()
+    }
+
+    pub fn view(&self, table: &str) -> Option<&ViewProgress> {
+        self.views.iter().find(|view| *view.table == *table)
+    }
+
+    /// `as_of_ms` for one table and its metrics.
+    pub fn table_as_of_ms(&self, table: &str) -> i64 {
+        self.view(table).map_or(self.as_of_ms, |view| view.as_of_ms)
     }
 
     /// Do the days of its blocks begin where those of a calendar with this mark do?

@@ -71,7 +71,7 @@ pub struct TaskReport {
     pub as_of_ms: Option<i64>,
     /// Gaps that are known.
     pub gaps: u64,
-    /// Why answers from its results are not exact; `None`: they are. Of a capture: what a verification has just corrected.
+    /// Why answers from its results are not exact; `None`: they are. Of a capture or a view: what a verification has just corrected.
     pub inexact: Option<String>,
     /// It lacks so much that it publishes nothing; `detail` says what.
     pub is_withheld: bool,

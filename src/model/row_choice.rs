@@ -1,6 +1,6 @@
-//! Tells by which `where` and which inheritance a table's rows were chosen. Pure.
+//! Tells by which `where`, inheritance or view a table's rows were chosen. Pure.
 //!
-//! Invariant: a table's digest changes whenever one of the two does, also in a table that it inherits from. It is 0 if it has neither.
+//! Invariant: a table's digest changes whenever one of these does, also in a table that it inherits from. It is 0 if it has none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +15,9 @@ pub type RowChoices = BTreeMap<Arc<str>, u64>;
 
 /// `all`: the catalog's tables, of which none is its own ancestor.
 pub(crate) fn digest(table: &Table, all: &[Arc<Table>]) -> u64 {
+    if let Some(digest) = table.view_digest {
+        return digest;
+    }
     let mut described = table.filter.as_ref().map(|filter| filter.meaning().to_owned()).unwrap_or_default();
     let parent = table.parent.as_ref().and_then(|link| all.iter().find(|it| it.is_named(&link.table)));
     if let Some(parent) = parent

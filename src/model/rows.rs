@@ -48,6 +48,14 @@ pub fn weights(rows: &RecordBatch) -> Option<&[i64]> {
     Some(rows.column_by_name(WEIGHT)?.as_primitive::<Int64Type>().values())
 }
 
+/// With the opposite weights. `rows` have a column for them.
+pub fn negated(rows: &RecordBatch) -> RecordBatch {
+    let (weight, _) = rows.schema_ref().column_with_name(WEIGHT).expect("the rows are weighted");
+    let mut columns = rows.columns().to_vec();
+    columns[weight] = Arc::new(columns[weight].as_primitive::<Int64Type>().unary::<_, Int64Type>(|it| -it));
+    RecordBatch::try_new(rows.schema(), columns).expect("the same columns")
+}
+
 /// Is a row with this weight only a part of the change that follows it?
 pub fn belongs_to_next(weight: i64) -> bool {
     matches!(weight, OLD_ROW | EMPTIED_COLUMNS)

@@ -249,8 +249,10 @@ pub struct Table {
     pub nested: Vec<NestedTable>,
     /// Only a catalog sets it, since it goes by the cluster's calendar.
     pub filter: Option<TableFilter>,
-    /// The digest of its `where` and its inheritance. The catalog sets it.
+    /// The digest of its `where` and its inheritance, or of its view. The catalog sets it.
     pub row_choice: u64,
+    /// As in `TableConfig`.
+    pub view_digest: Option<u64>,
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
@@ -270,6 +272,10 @@ impl Table {
     /// Does the partition column say whose rows they are? Only then tokens' keys and deleted keys mean its values.
     pub fn has_owner(&self) -> bool {
         self.has_owner
+    }
+
+    pub fn is_of_view(&self) -> bool {
+        self.view_digest.is_some()
     }
 
     pub fn inherits(&self) -> bool {
@@ -400,6 +406,7 @@ impl Table {
             nested: Vec::new(),
             filter: None,
             row_choice: 0,
+            view_digest: config.view_digest,
             zone,
             keep_days: config.keep_days,
             history,

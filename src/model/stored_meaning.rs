@@ -43,6 +43,11 @@ pub enum ChangeRefusal {
     FilterWithoutSource { table: String },
     #[error("table '{table}' has the items of an array: {reason}")]
     OtherItems { table: String, reason: &'static str },
+    #[error(
+        "view '{view}' has or had stored rows, so its owner, its time and the types of its columns are fixed. Give the view, or \
+         the column whose type differs, another name"
+    )]
+    FixedInView { view: String },
 }
 
 /// The differences between what stored rows meant and what they would mean now.
@@ -59,6 +64,31 @@ pub fn changes(
     };
     let differences = names.map(difference).filter(|difference| difference.before != difference.now);
     differences.map(|difference| difference.described(&is_captured)).collect()
+}
+
+/// For the table of a maintained view, in its stored forms.
+fn of_view(
+    view: &str,
+    before: Option<TableConfig>,
+    now: Option<TableConfig>,
+) -> Result<DescribedChange, ChangeRefusal> {
+    let fixed = || ChangeRefusal::FixedInView { view: view.to_owned() };
+    let now = now.filter(TableConfig::is_of_view).ok_or_else(fixed)?;
+    let kinds = |table: &TableConfig| -> Vec<_> {
+        table.columns.iter().map(|(name, column)| (name.clone(), stored_column(column, false, false))).collect()
+    };
+    let is_continued = |before: &TableConfig| {
+        before.is_of_view()
+            && (&before.partition_by, &before.time) == (&now.partition_by, &now.time)
+            && kinds(&now).starts_with(&kinds(before))
+    };
+    let said = match before {
+        Some(before) if !is_continued(&before) => return Err(fixed()),
+        _ if now.dropped => "loses its stored rows",
+        Some(before) if !before.dropped => "has other columns",
+        _ => "is being computed from all rows so far",
+    };
+    Ok(DescribedChange { text: format!("view '{view}' {said}"), drops: now.dropped })
 }
 
 struct Difference {
@@ -81,6 +111,7 @@ impl Difference {
         let Some(table) = self.name_of("table") else { return Err(self.other_meaning()) };
         let read = |table: &Option<String>| serde_json::from_str::<TableConfig>(table.as_deref()?).ok();
         match (read(&self.before), read(&self.now)) {
+            (before, now) if before.iter().chain(&now).any(TableConfig::is_of_view) => of_view(table, before, now),
             _ if self.before.is_none() => change(format!("table '{table}' is new")),
             (_, None) => {
                 let (what, name) = (format!("the {}", self.what), table.to_owned());

@@ -45,6 +45,9 @@ pub struct TableConfig {
     /// The first day whose rows are captured. Those of earlier days are loaded from exports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured_from: Option<String>,
+    /// It holds the rows of a maintained view, whose definition has this digest. No file has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub view_digest: Option<u64>,
     /// A column's type, or a table of its type, its other names, and whether it came later or was dropped.
     pub columns: toml::map::Map<String, toml::Value>,
 }
@@ -88,12 +91,17 @@ impl From<&Table> for TableConfig {
             keep_days: None,
             archived_after_days: None,
             captured_from: table.history.captured_from().map(day_text),
+            view_digest: None,
             columns: table.columns.iter().filter(|column| column.name != NO_TIME).map(column).collect(),
         }
     }
 }
 
 impl TableConfig {
+    pub fn is_of_view(&self) -> bool {
+        self.view_digest.is_some()
+    }
+
     pub fn first_name(&self) -> &str {
         self.was.as_deref().unwrap_or(&self.name)
     }
@@ -170,6 +178,8 @@ impl TableConfig {
             keep_days: None,
             archived_after_days: None,
             captured_from: None,
+            // Other SQL changes the rows, and not what they mean.
+            view_digest: self.view_digest.map(|_| 0),
             columns: first.into_iter().chain(added).map(stored).collect(),
         }
     }

@@ -125,6 +125,8 @@ pub enum Task {
     AnalyseQueries(i32),
     /// Writes the log and serves the embedded tiers. It exists only if mq is in a bucket.
     Store,
+    /// Keeps the maintained view of this name current.
+    View(Arc<str>),
 }
 
 impl Task {
@@ -137,7 +139,7 @@ impl Task {
             Self::Gate(_) => Role::Gate,
             Self::Compute(_) | Self::Archive(_) => Role::Slave,
             Self::Capture(_) => Role::Capture,
-            Self::AnalyseQueries(_) => Role::Query,
+            Self::AnalyseQueries(_) | Self::View(_) => Role::Query,
             Self::Store => Role::Store,
         }
     }
@@ -157,6 +159,7 @@ impl fmt::Display for Task {
             Self::Archive(day) => write!(f, "archive {day}"),
             Self::AnalyseQueries(_) => f.write_str("analyse queries"),
             Self::Store => f.write_str("store"),
+            Self::View(name) => write!(f, "view {name}"),
         }
     }
 }

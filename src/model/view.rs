@@ -1,6 +1,7 @@
 //! A `[[view]]`: a named query. Pure.
 //!
-//! Invariant: the query is only text here, and nothing stored depends on it. The query role checks it against the tables.
+//! Invariant: the query is only text here. The query role checks it against the tables. Nothing stored depends on a view, unless it is
+//! [maintained](super::maintained_view).
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,15 @@ pub struct View {
     /// It adds looked-up columns to a metric table, and counts as one: for scopes, alerts and precomputation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metric: bool,
+    /// Its rows are stored as a table, and kept current.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub maintained: bool,
+    /// Of a maintained view, as in a table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<String>,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_days: Option<u16>,
     /// Of a generated view, which adds exchange rates to a metric table, a view or a table: that one's name.
     #[serde(skip)]
     pub converts: Option<String>,

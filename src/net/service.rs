@@ -97,6 +97,9 @@ pub const SERVICE_IDS: u16 = 60;
 /// The same, with the id of Kafka's topic.
 pub const SEEN_SERVICES: u16 = 61;
 
+/// A maintained view's task asks a partition's owner how its tables have changed.
+pub const LISTINGS: u16 = 80;
+
 /// Finds the link to the node that serves something now; `None` while that node is unknown.
 pub type FindLink = Arc<dyn Fn() -> Option<Arc<dyn Link>> + Send + Sync>;
 

@@ -32,7 +32,6 @@ use tokio::time::{sleep, timeout};
 use super::recovery::without_readable_sources;
 use super::roles::Roles;
 use super::tiers::Tiers;
-use super::wiring;
 
 const MASTER_TIMEOUT: Duration = Duration::from_secs(8);
 /// So long one request waits for an owner's copy. Callers ask again.
@@ -124,7 +123,7 @@ impl NodeBackups {
 impl BackupSource for NodeBackups {
     fn begin(&self) -> BoxFuture<'_, Result<(ClusterRecord, i64), BackupError>> {
         async move {
-            if !wiring::is_cold_configured(&self.config) {
+            if !self.config.tiers.has_cold() {
                 return Err(BackupError::Refused(
                     "this cluster keeps no rows; give it a `kind` in [tiers.cold]".into(),
                 ));

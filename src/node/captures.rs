@@ -13,7 +13,6 @@ use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast_capture::checkpoint::{Checkpoint, CheckpointStore};
 use holdfast_capture::compare::counted_service::CountedSide;
-use holdfast_capture::join::folder_service::JoinFolder;
 use holdfast_capture::rows::captured_table::CapturedTable;
 use holdfast_capture::settings::Settings;
 use holdfast_capture::source::by_difference_service::check_pushed_rows;
@@ -37,6 +36,8 @@ use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_tiers::cold::Cold;
+use holdfast_tiers::join_index::RunSizes;
+use holdfast_tiers::join_index::folder_service::{JOIN_FOLDER, JoinFolder};
 use holdfast_tiers::mq::Mq;
 use holdfast_tiers::{TierError, TierFuture};
 use tracing::error;
@@ -134,7 +135,13 @@ impl Captures {
             cluster: Arc::default(),
             gates: OnceLock::new(),
             owners: OnceLock::new(),
-            join_folder: JoinFolder::new(folder, cold.clone(), config.capture.join_filter_bytes()),
+            join_folder: JoinFolder::new(
+                folder,
+                JOIN_FOLDER,
+                RunSizes::USUAL,
+                cold.clone(),
+                config.capture.join_filter_bytes(),
+            ),
             cold,
             folder: folder.to_owned(),
             clock,
@@ -181,7 +188,9 @@ impl Captures {
     pub async fn erase(&self, erased: usize) -> Result<(), String> {
         let joining = lock(&self.shared.sources).joining();
         let here = joining.iter().filter(|name| lock(&self.shared.running).contains_key(*name)).cloned().collect();
-        self.shared.join_folder.erase(erased, joining, here).await.map_err(|error| format!("{error:#}"))
+        let is_done =
+            self.shared.join_folder.erase(erased, joining, here).await.map_err(|error| format!("{error:#}"))?;
+        if is_done { Ok(()) } else { Err("its source rewrites it while it follows the database".to_owned()) }
     }
 
     /// `None`: there is no such source.

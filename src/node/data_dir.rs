@@ -10,7 +10,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use holdfast_capture::join::folder_service::JOIN_FOLDER;
 use holdfast_config::Config;
 use holdfast_model::definition_set::{DefinitionSet, needs_version_6};
 use holdfast_model::format::version::ClusterVersion;
@@ -24,6 +23,7 @@ use holdfast_model::zone::ZoneDatabase;
 use holdfast_runtime::durable;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::cold::embedded::WAS_MARKED;
+use holdfast_tiers::join_index::folder_service::{JOIN_FOLDER, VIEW_FOLDER};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::info;
@@ -46,7 +46,7 @@ const BEFORE_CHECKSUM: &str = "{\n  \"checksum\": \"";
 pub const LOCK_FILE: &str = "lock";
 /// Of the embedded cold tier. It may be all that is left of a data folder.
 pub const COLD_FOLDER: &str = "cold";
-const OWN_FOLDERS: [&str; 12] = [
+const OWN_FOLDERS: [&str; 13] = [
     "mq",
     "kv",
     "hot",
@@ -59,6 +59,7 @@ const OWN_FOLDERS: [&str; 12] = [
     "query-log",
     "alerts",
     JOIN_FOLDER,
+    VIEW_FOLDER,
 ];
 
 /// Why a folder cannot be used.

@@ -213,8 +213,12 @@ impl DefinitionControl for NodeDefinitions {
             if version == 0 {
                 return Err(DefinitionError::Unknown);
             }
-            let loaded =
-                self.loaded.with_definitions(wanted.following(&definitions)).map_err(DefinitionError::Invalid)?;
+            let following = |wanted: DefinitionSet| self.loaded.with_definitions(wanted.following(&definitions));
+            let mut loaded = following(wanted).map_err(DefinitionError::Invalid)?;
+            if !loaded.config.view_tables.is_empty() {
+                // Only with the tables of new views is it known which metrics answer by their earlier definitions.
+                loaded = following(loaded.config.definitions()).map_err(DefinitionError::Invalid)?;
+            }
             let wanted = loaded.config.definitions();
             let captures = |table: &str| loaded.config.captures(table);
             let changes = definitions.changes(&wanted, captures);
@@ -228,6 +232,7 @@ impl DefinitionControl for NodeDefinitions {
                     | ChangeRefusal::FixedInCapturedTable { .. }
                     | ChangeRefusal::FilterWithoutSource { .. }
                     | ChangeRefusal::OtherItems { .. }
+                    | ChangeRefusal::FixedInView { .. }
                     | ChangeRefusal::LeftOut { .. } => refusal.to_string(),
                 })
             })?;

@@ -22,6 +22,7 @@ use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::service;
 use holdfast_runtime::clock::{Clock, instant};
 use holdfast_runtime::locks::lock;
+use holdfast_runtime::present_catalog::PresentCatalog;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -32,6 +33,7 @@ use super::erasure_ledger::{ErasureLedger, NotErased, PartitionLook};
 use super::observe::Observer;
 use super::queries::QueryRole;
 use super::tiers::Tiers;
+use super::views::ViewTasks;
 
 /// Nodes with these roles have something of a key.
 pub const ROLES: [Role; 4] = [Role::Store, Role::Slave, Role::Query, Role::Capture];
@@ -89,6 +91,8 @@ pub struct ErasureParts {
     pub partitions: u16,
     pub is_slave: bool,
     pub captures: Option<Captures>,
+    pub views: Option<Arc<ViewTasks>>,
+    pub catalog: PresentCatalog,
     /// The node's data folder.
     pub folder: PathBuf,
     pub clock: Clock,
@@ -182,8 +186,14 @@ impl NodeErasure {
     async fn purge(&self, keys: &[Key], queries: Option<&QueryRole>) -> Result<(), KeyPlace> {
         let partitions = keys.iter().map(|key| key.partition(self.parts.partitions)).collect();
         let failed = |what| KeyPlace::new(format!("node {}", self.parts.router.me), format!("it cannot clear {what}"));
+        let erased = self.parts.router.directories.borrow().deleted_keys.len();
+        if let Some(views) = &self.parts.views {
+            views
+                .erase(erased)
+                .await
+                .map_err(|reason| failed(format!("the indexes of maintained views yet: {reason}")))?;
+        }
         if let Some(captures) = &self.parts.captures {
-            let erased = self.parts.router.directories.borrow().deleted_keys.len();
             captures.erase(erased).await.map_err(|reason| failed(format!("the join index yet: {reason}")))?;
         }
         self.parts.tiers.purge(&partitions, self.parts.is_slave).await.map_err(|error| failed(error.to_string()))?;

@@ -11,7 +11,9 @@ use holdfast_admin::control::erasure_view::{ErasureView, KeyPlace};
 use holdfast_admin::ports::ErasureSource;
 use holdfast_admin::status::view::to_rfc3339;
 use holdfast_config::{Config, TierKind};
+use holdfast_model::catalog::Catalog;
 use holdfast_model::id::Key;
+use holdfast_model::maintained_view::MaintainedView;
 use holdfast_model::task::{NodeProfile, NodeStanding, Role};
 use holdfast_net::directory_lookup;
 use holdfast_net::link::LinkState;
@@ -26,7 +28,8 @@ const MARGIN_MS: i64 = 300_000;
 pub fn source(erasure: Arc<NodeErasure>, config: &Config) -> ErasureSource {
     let (takes_ms, out_of_reach) = (takes_ms(config), out_of_reach(config));
     Arc::new(move |key| {
-        let (erasure, out_of_reach) = (erasure.clone(), out_of_reach.clone());
+        let (erasure, mut out_of_reach) = (erasure.clone(), out_of_reach.clone());
+        out_of_reach.extend(inputs_without_owner(&erasure.parts.catalog.now()));
         async move { ErasureView { out_of_reach, ..view(&erasure, key, takes_ms).await } }.boxed()
     })
 }
@@ -82,6 +85,17 @@ fn takes_ms(config: &Config) -> i64 {
     let (gate, slave) = (&config.gate, &config.slave);
     let steps = [slave.archive_grace, slave.cold_interval, slave.cold_interval, slave.snapshot_interval];
     gate.mq_keep.as_i64().max(slave.kv_keep.as_i64()) + steps.iter().map(|step| step.as_i64()).sum::<i64>() + MARGIN_MS
+}
+
+/// A view shows whose their rows are, but no key deletes them.
+fn inputs_without_owner(catalog: &Catalog) -> Vec<KeyPlace> {
+    let of_view = |view: &Arc<MaintainedView>| {
+        let inputs: Vec<&str> = view.inputs.iter().filter(|it| !it.has_owner()).map(|it| &*it.present_name).collect();
+        let reason =
+            format!("{} have no owner, and keep this merchant's rows; delete them at their source", inputs.join(", "));
+        (!inputs.is_empty()).then(|| KeyPlace::new(format!("the inputs of view {}", view.table.name), reason))
+    };
+    catalog.maintained_views().iter().filter_map(of_view).collect()
 }
 
 fn out_of_reach(config: &Config) -> Vec<KeyPlace> {

@@ -52,6 +52,7 @@ mod store_task;
 mod task_reports;
 mod tier_guards;
 mod tiers;
+mod views;
 mod wiring;
 
 use std::io;

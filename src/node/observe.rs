@@ -101,7 +101,13 @@ impl Observer {
     async fn ask(&self) -> Reports {
         let (gates, partitions) = self.observed.roles.observe().await;
         let store = self.observed.tiers.store.as_ref().map(|store| store.state());
-        Reports { gates, partitions, captures: self.observed.roles.captures(), store }
+        Reports {
+            gates,
+            partitions,
+            captures: self.observed.roles.captures(),
+            views: self.observed.roles.views.reports(),
+            store,
+        }
     }
 
     /// The tasks that the newest directory assigns to this node, with the epochs of the assignments.
@@ -269,6 +275,7 @@ impl Observer {
                 Task::Archive(_) => "archive",
                 Task::AnalyseQueries(_) => "analyse",
                 Task::Store => "store",
+                Task::View(_) => "view",
             };
             *counts.entry((kind, report.state.name())).or_insert(0) += 1;
         }

@@ -311,7 +311,7 @@ impl RecordKeeper {
             (Tier::Mq, is_new),
             (Tier::Kv, self.log.is_none()),
             (Tier::Hot, self.log.is_none() || self.services().contains(&Tier::Hot)),
-            (Tier::Cold, wiring::is_cold_configured(&self.config)),
+            (Tier::Cold, self.config.tiers.has_cold()),
         ];
         let mut survey = Survey::default();
         for (tier, answer) in join_all(tiers.into_iter().filter(|(_, is_asked)| *is_asked).map(|it| ask(it.0))).await {
@@ -450,7 +450,7 @@ impl RecordKeeper {
                 written.checkpoints != decisions.checkpoints || written.push_history != decisions.push_history;
             !has_news && (is_recent || !has_moved)
         });
-        if is_written || !wiring::is_cold_configured(&self.config) {
+        if is_written || !self.config.tiers.has_cold() {
             return Ok(());
         }
         let unavailable = |reason: String| TierError::Unavailable { tier: Tier::Cold.name(), reason };

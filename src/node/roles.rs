@@ -21,6 +21,7 @@ use holdfast_model::task::{SourceOrder, Task};
 use holdfast_net::control::Directory;
 use holdfast_net::peers::TaskRouter;
 use holdfast_rpc::counted_service::ReadCounted;
+use holdfast_rpc::listing_service::OwnerListings;
 use holdfast_rpc::message::{CaughtUp, CopyState};
 use holdfast_rpc::push_service::{ClusterOwners, LocalOwners, LocalPartition};
 use holdfast_rpc::state_service::{ClusterStates, LocalStates};
@@ -48,7 +49,7 @@ use super::definitions::NodeDefinitions;
 use super::master_client::MasterClient;
 use super::store_task::StoreTask;
 use super::tiers::Tiers;
-use super::wiring::is_cold_configured;
+use super::views::ViewTasks;
 
 /// The tasks of this process. A role that it lacks has no supervisor, and its actors are never found.
 #[derive(Clone)]
@@ -59,6 +60,7 @@ pub struct Roles {
     pub states: LocalStates,
     pub copies: LocalPartition<CopyState>,
     pub counted: LocalPartition<ReadCounted>,
+    pub views: Arc<ViewTasks>,
     /// To kv, or to its stand-in while kv is bypassed.
     pub kv_routes: KvRoutes,
     pub definitions: Arc<NodeDefinitions>,
@@ -84,7 +86,7 @@ fn file_places(config: &Config, tiers: &Tiers, data: &Path) -> Result<FilePlaces
     let cached = if tiers.holds_cold() { 0 } else { config.slave.key_cache_bytes.0 };
     let spool = Spool::open(data, SpoolLimits { waiting: config.slave.spool_bytes.0, cached });
     let spool = Arc::new(spool.map_err(|source| NodeError::Spool { folder: data.to_owned(), source })?);
-    Ok(FilePlaces { cold: tiers.cold.clone(), spool, is_cold_configured: is_cold_configured(config) })
+    Ok(FilePlaces { cold: tiers.cold.clone(), spool, is_cold_configured: config.tiers.has_cold() })
 }
 
 fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
@@ -98,6 +100,20 @@ fn local_states(local: &LocalPartitions, config: &Config) -> LocalStates {
         Arc::new(move |partition| changed_keys.find(partition).map(Addr::recipient)),
         config.slave.state_answers,
     )
+}
+
+fn view_tasks(
+    config: &Config,
+    definitions: &NodeDefinitions,
+    tiers: &Tiers,
+    local: &LocalPartitions,
+    router: &TaskRouter,
+    clock: &Clock,
+) -> Arc<ViewTasks> {
+    let local = local.clone();
+    let local = Arc::new(move |partition| local.find(partition).map(Addr::recipient));
+    let owners = OwnerListings { local, router: router.clone(), deadline: config.query.state_deadline };
+    Arc::new(ViewTasks::new(config, definitions.present.clone(), tiers, owners, definitions.data().path(), clock))
 }
 
 fn local_owners(
@@ -162,6 +178,7 @@ impl Roles {
         let (copies, counted, asked) = (local.clone(), local.clone(), masters.clone());
         let copies = Arc::new(move |partition| copies.find(partition).map(Addr::recipient));
         let counted = Arc::new(move |partition| counted.find(partition).map(Addr::recipient));
+        let views = view_tasks(config, &definitions, tiers, &local, &router, clock);
         let states = local_states(&local, config);
         let idle = Arc::<IdlePartitions>::default();
         let resting = idle.clone();
@@ -216,6 +233,7 @@ impl Roles {
             states,
             copies,
             counted,
+            views,
             kv_routes,
             definitions,
             masters,
@@ -270,6 +288,7 @@ impl Tasks for Roles {
             (Task::Compute(partition), _, Some(partitions), _) => partitions.assign(*partition, epoch),
             (Task::Capture(name), .., Some(captures)) => captures.run(name, run.clone()),
             (Task::AnalyseQueries(_), ..) => drop(self.analysis.send_replace(Some(epoch.number()))),
+            (Task::View(name), ..) => self.views.run(name, run.clone()),
             (Task::Store, ..) => self.store.iter().for_each(|store| store.assign(epoch.number())),
             // Masters assign tasks only to nodes that have the role.
             _ => error!(task = %run.task, "cannot run an assigned task: this node lacks its role"),
@@ -292,6 +311,10 @@ impl Tasks for Roles {
             (Task::AnalyseQueries(_), ..) => {
                 // Query nodes send the next owner what this one has not saved.
                 self.analysis.send_if_modified(|now| now.take_if(|now| *now == epoch.number()).is_some());
+                std::future::ready(()).boxed()
+            }
+            (Task::View(_), ..) => {
+                self.views.release(&run);
                 std::future::ready(()).boxed()
             }
             (Task::Store, ..) => {

@@ -302,6 +302,7 @@ impl StartingNode {
             handlers.insert(service::RECEIPTS, state_service::receipts_handler(roles.states.clone()));
             handlers.insert(service::CHANGED_KEYS, state_service::changed_keys_handler(roles.states.clone()));
             handlers.insert(service::COUNTED, counted_service::handler(roles.counted.clone()));
+            handlers.insert(service::LISTINGS, roles.views.listing_handler());
             handlers.insert(service::LAST_SNAPSHOT, standby_service::handler(roles.local_partitions.clone()));
             handlers.insert(service::COPY_STATE, copy_service::handler(roles.copies.clone()));
             handlers.extend(self.cold_copies.iter().map(|copies| (service::COLD_COPIES, copies.handler())));
@@ -355,6 +356,8 @@ impl StartingNode {
             partitions: config.cluster.partitions,
             is_slave: identity.has(Role::Slave),
             captures: self.captures.clone(),
+            views: identity.has(Role::Query).then(|| roles.views.clone()),
+            catalog: roles.definitions.present.clone(),
             folder: data.path().to_owned(),
             clock: clock.clone(),
         });
@@ -443,6 +446,9 @@ impl StartingNode {
             };
             let follow = roles.states.standby.clone().follow(parts, roles.states.clone(), router.clone());
             tasks.push(actix_web::rt::spawn(follow));
+        }
+        if self.identity.has(Role::Query) {
+            tasks.push(actix_web::rt::spawn(roles.views.clone().sweep()));
         }
         if let Some(master) = master {
             let rejoin = Rejoin::new(self.identity.advertised(self.listen), self.masters.clone());

@@ -38,6 +38,7 @@ impl RunningNode {
         if tokio::time::timeout(timeout, self.roles.stop_captures()).await.is_err() {
             warn!("not all captures stopped in time; changes after their checkpoints will be read again");
         }
+        self.roles.views.stop();
         let drained = async {
             while !self.observer.is_drained().await {
                 tokio::time::sleep(DRAIN_POLL).await;

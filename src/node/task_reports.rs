@@ -13,6 +13,7 @@ use holdfast_model::id::Epoch;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::{TaskReport, TaskState};
 use holdfast_model::task::Task;
+use holdfast_query::maintained::task_service::{ViewReport, ViewTrouble};
 use holdfast_runtime::supervisor_service::TaskReports;
 use holdfast_slave::emission::EmissionReport;
 use holdfast_slave::partition::events::PartitionReport;
@@ -23,6 +24,7 @@ pub struct Reports {
     pub gates: TaskReports<GateReport>,
     pub partitions: TaskReports<PartitionReport>,
     pub captures: BTreeMap<Arc<str>, (Epoch, CaptureReport)>,
+    pub views: BTreeMap<Arc<str>, (Epoch, ViewReport)>,
     pub store: Option<TaskCondition>,
 }
 
@@ -84,6 +86,7 @@ impl Reports {
                 Task::AnalyseQueries(_) => {
                     TaskReport { epoch, state: TaskState::Running, detail: String::new(), ..base }
                 }
+                Task::View(name) => view_task(base, self.views.get(name)),
                 Task::Archive(_) => base,
                 Task::Store => match self.store.clone() {
                     Some(condition) => condition.put_into(TaskReport { epoch, ..base }),
@@ -189,6 +192,35 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
         failing_tier: report.failing_tier.filter(|_| report.log_warning.is_none()),
         ..base
     }
+}
+
+fn view_task(base: TaskReport, report: Option<&(Epoch, ViewReport)>) -> TaskReport {
+    let Some((epoch, ViewReport { progress, trouble, differed, .. })) = report else { return base };
+    let catching = |detail: String| TaskCondition::new(TaskState::Catching, detail);
+    let condition = match trouble {
+        Some(ViewTrouble::Stopped(reason)) => TaskCondition::failing(reason, None),
+        Some(ViewTrouble::Mq(reason)) => TaskCondition::failing(reason, Some(Tier::Mq)),
+        Some(ViewTrouble::Cold(reason)) => TaskCondition::failing(reason, Some(Tier::Cold)),
+        Some(ViewTrouble::Owner(reason)) => catching(format!("it waits for {reason}")),
+        None if !progress.is_caught_up => {
+            catching(format!("it reads its tables; about {} rows are left", progress.unread_rows))
+        }
+        None if progress.has_spilled => catching("it publishes its rows".to_owned()),
+        None if progress.uncomputable_rows > 0 => {
+            let reason = progress.failure.as_deref().unwrap_or_default();
+            TaskCondition::failing(
+                format!("it cannot be computed over {} rows: {reason}", progress.uncomputable_rows),
+                None,
+            )
+        }
+        None => {
+            let doing = if progress.is_verifying { "verifying" } else { "following" };
+            let left_out = Some(progress.rows_without_owner).filter(|rows| *rows > 0);
+            let left_out = left_out.map(|rows| format!("; {rows} rows have no owner, and are left out"));
+            TaskCondition::new(TaskState::Running, format!("{doing}{}", left_out.unwrap_or_default()))
+        }
+    };
+    TaskReport { epoch: *epoch, as_of_ms: progress.as_of_ms, inexact: differed.clone(), ..condition.put_into(base) }
 }
 
 fn compute_task(base: TaskReport, report: Option<&PartitionReport>, away: AwayTiers) -> TaskReport {
@@ -367,7 +399,13 @@ mod tests {
             let mut partitions = TaskReports::default();
             partitions.running.extend(report);
             partitions.busy.extend(is_busy.then_some(PARTITION));
-            let reports = Reports { gates: TaskReports::default(), partitions, captures: BTreeMap::new(), store: None };
+            let reports = Reports {
+                gates: TaskReports::default(),
+                partitions,
+                captures: BTreeMap::new(),
+                views: BTreeMap::new(),
+                store: None,
+            };
             let said = known.renew(now_ms, reports.of_tasks(vec![(task.clone(), 7)], AwayTiers::default()));
             (said[0].epoch, said[0].state, said[0].since_ms, said[0].as_of_ms)
         };

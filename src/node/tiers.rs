@@ -44,6 +44,8 @@ use super::tier_guards::{TierGuards, probe_scope};
 #[derive(Clone)]
 pub struct Tiers {
     pub mq: Arc<dyn Mq>,
+    /// A query node does not probe mq, so a circuit breaker would stay open there.
+    pub mq_for_views: Arc<dyn Mq>,
     pub kv: Arc<dyn Kv>,
     pub hot: Arc<dyn Sink>,
     pub cache: Arc<dyn Sink>,
@@ -92,8 +94,10 @@ impl Tiers {
         let hot =
             sharded::join(shards.map(|((address, hot), guard)| (address.clone(), guard_hot(hot, guard))).collect());
         let used = services.all.iter().filter(|service| roles.iter().any(|role| role.uses(service.tier)));
+        let mq = guarded_service::mq(&local.mq, guards.first(Tier::Mq), probes(Tier::Mq));
         Ok(Self {
-            mq: guarded_service::mq(&local.mq, guards.first(Tier::Mq), probes(Tier::Mq)),
+            mq_for_views: if probes(Tier::Mq).is_some() { mq.clone() } else { local.mq.clone() },
+            mq,
             kv: guarded_service::kv(&local.kv, guards.first(Tier::Kv), probes(Tier::Kv)),
             hot: hot.unwrap_or_else(|| guard_hot(&local.hot, guards.first(Tier::Hot))),
             cache: guarded_service::sink(&local.cache, guards.first(Tier::Cache), probes(Tier::Cache), table),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix_web::web::Data;
 use holdfast_admin::control::lost_files_http::LostFilesState;
 use holdfast_admin::status::view_builder::http_url;
-use holdfast_config::{Config, TierKind};
+use holdfast_config::Config;
 use holdfast_gate::serve::gate_http::IngestState;
 use holdfast_gate::serve::gates_service;
 use holdfast_gate::serve::ingest_service::{self, IngestRouter};
@@ -188,18 +188,13 @@ pub fn lost_files(config: &Config, tiers: &Tiers, clock: &Clock) -> Data<LostFil
     Data::new(LostFilesState { cold: tiers.cold.clone(), partitions: config.cluster.partitions, clock: clock.clone() })
 }
 
-/// If services do all the rest, nobody need run a node for the embedded cold tier.
-pub fn is_cold_configured(config: &Config) -> bool {
-    config.tiers.kinds().into_iter().any(|(tier, kind)| (tier == "cold") != (kind == TierKind::Embedded))
-}
-
 pub fn configured_tables(config: &Config, catalog: &Catalog) -> ConfiguredTables {
     let keyed = catalog.tables().iter().filter(|table| table.upsert_fingerprint.is_some());
     ConfiguredTables {
         fingerprint: catalog.fingerprint(),
         metric_tables: catalog.metric_tables().iter().map(|table| table.id).collect(),
         keyed_tables: keyed.map(|table| table.name.clone()).collect(),
-        can_replace: is_cold_configured(config),
+        can_replace: config.tiers.has_cold(),
     }
 }
 

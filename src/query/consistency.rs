@@ -27,9 +27,9 @@ pub enum Consistency {
 
 impl Consistency {
     /// `source`: the only one of the table that was read.
-    pub fn of(read: &PartitionEvidence, source: Option<&str>) -> Self {
+    pub fn of(read: &PartitionEvidence, source: Option<&str>, table: &str) -> Self {
         let Some(source) = source else { return Self::NoSingleSource };
-        match read.record.as_ref().and_then(|record| ShownCommits::of(record, source)) {
+        match read.record.as_ref().and_then(|record| ShownCommits::of_table(record, source, table)) {
             Some(commits) => {
                 Self::Known { source: xxh3_64(source.as_bytes()), commits, partition: Some(read.partition) }
             }

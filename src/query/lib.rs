@@ -25,6 +25,7 @@ pub mod engine;
 pub mod failure_reason;
 pub mod formula;
 pub mod lookups;
+pub mod maintained;
 pub mod measures;
 pub mod memory_pool;
 pub mod mysql;

@@ -284,7 +284,7 @@ impl Quality {
         let mut served = [false; ServedBy::ALL.len()];
         let mut unavailable = UnavailableParts::default();
         for one in evidence {
-            quality.consistency = quality.consistency.and(Consistency::of(one, scope.source));
+            quality.consistency = quality.consistency.and(Consistency::of(one, scope.source, scope.table));
             if let Some(served_by) = one.served_by {
                 served[served_by as usize] = true;
             }
@@ -297,8 +297,9 @@ impl Quality {
                 (known, quality.missing_unknown) = (false, true);
                 continue;
             };
-            (oldest, newest) = (oldest.min(record.as_of_ms), newest.max(record.as_of_ms));
-            if record.as_of_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS {
+            let as_of_ms = record.table_as_of_ms(scope.table);
+            (oldest, newest) = (oldest.min(as_of_ms), newest.max(as_of_ms));
+            if as_of_ms.saturating_sub(now_ms) > CLOCK_OFF_MAX_MS {
                 known = false;
                 let code = DoubtCode::WrongClock;
                 let reason = FailureReason::own(code.cause());

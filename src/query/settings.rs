@@ -26,7 +26,9 @@ pub struct Settings {
     pub scan_limit: ByteSize,
     /// Memory for the joins, groups, sorts and windows of one query beyond a single table.
     pub work_memory: ByteSize,
-    /// Queries of one client that hold much of it at the same time. Others wait.
+    /// For each maintained view that this node keeps current.
+    pub view_memory: ByteSize,
+    /// Queries of one client that hold much of `work_memory` at the same time. Others wait.
     pub work_in_flight: usize,
     /// The longest time that one query or dashboard may take.
     pub deadline: Millis,
@@ -111,6 +113,7 @@ impl Settings {
             rows_limit: 10_000,
             scan_limit: ByteSize(64 << 20),
             work_memory: ByteSize(64 << 20),
+            view_memory: ByteSize(64 << 20),
             work_in_flight: 2,
             deadline: Millis(5_000),
             plan_memory: ByteSize(1 << 20),

@@ -20,6 +20,7 @@ pub mod direct_append;
 pub mod direct_append_service;
 mod last_rows;
 pub mod last_rows_service;
+pub mod listing_service;
 pub mod message;
 pub mod push_service;
 pub mod source_table;

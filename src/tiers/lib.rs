@@ -11,6 +11,7 @@ pub mod cold;
 mod error;
 pub mod guard;
 pub mod hot;
+pub mod join_index;
 pub mod kv;
 pub mod metric_tables;
 pub mod mq;

@@ -61,7 +61,7 @@ impl World {
     /// The commit that an answer claims to show.
     pub fn claimed_commit(&mut self, quality: &Quality, evidence: &[PartitionEvidence]) -> Option<Commit> {
         let consistency = match self.bug {
-            Some(Bug::CommitsNotCompared) => Consistency::of(&evidence[0], Some(SOURCE)),
+            Some(Bug::CommitsNotCompared) => Consistency::of(&evidence[0], Some(SOURCE), "orders"),
             _ => quality.consistency,
         };
         let Consistency::Known { commits, partition, .. } = consistency else { return None };

@@ -92,7 +92,7 @@ impl DefinitionsDocument {
         }
         Self {
             version,
-            table: definitions.tables,
+            table: definitions.tables.into_iter().filter(|table| !table.is_of_view()).collect(),
             metric: definitions.metrics,
             source: definitions.sources,
             alert: if_set(definitions.alerts),

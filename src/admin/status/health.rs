@@ -137,6 +137,7 @@ impl Found<'_> {
             (TaskKind::Capture, "capture", "other tasks"),
             (TaskKind::Archive, "slave", "other tasks"),
             (TaskKind::Analyse, "query", "other tasks"),
+            (TaskKind::View, "query", "other tasks"),
             (TaskKind::Store, "store", "stores"),
         ] {
             let unowned = of(kind);

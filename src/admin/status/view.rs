@@ -317,6 +317,7 @@ pub enum TaskKind {
     Archive,
     Analyse,
     Store,
+    View,
 }
 
 impl TaskKind {
@@ -326,7 +327,7 @@ impl TaskKind {
             Self::Gate => Role::Gate,
             Self::Compute | Self::Archive => Role::Slave,
             Self::Capture => Role::Capture,
-            Self::Analyse => Role::Query,
+            Self::Analyse | Self::View => Role::Query,
             Self::Store => Role::Store,
         }
     }
@@ -373,6 +374,7 @@ impl TaskKind {
             Self::Archive => "archive",
             Self::Analyse => "analyse",
             Self::Store => "store",
+            Self::View => "view",
         }
     }
 }

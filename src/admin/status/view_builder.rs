@@ -339,6 +339,7 @@ fn task_view(state: &ClusterState, current: &CurrentReports<'_>, task: &Task, wh
         Task::Capture(source) => (TaskKind::Capture, None, Some(source.to_string())),
         Task::Archive(day) => (TaskKind::Archive, None, Some(day.to_string())),
         Task::AnalyseQueries(_) => (TaskKind::Analyse, None, Some("queries".to_owned())),
+        Task::View(name) => (TaskKind::View, None, Some(name.to_string())),
         Task::Store => (TaskKind::Store, None, Some("tiers".to_owned())),
     };
     let last = current.last.get(&(task, who.epoch));

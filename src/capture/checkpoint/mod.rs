@@ -23,6 +23,7 @@ use holdfast_model::id::{self, Epoch, SourceId};
 use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 use holdfast_tiers::TierFuture;
+pub use holdfast_tiers::join_index::{JoinRuns, NamedRun};
 use holdfast_tiers::mq::Offset;
 use serde::{Deserialize, Serialize};
 
@@ -147,15 +148,6 @@ pub struct LogCheckpoint {
     pub readings: TableReadings,
     /// As of `position`, or of their tables' snapshot if that is later.
     pub joins: JoinRuns,
-}
-
-/// By the name of a `[[table]]` with inherited columns: its index.
-pub type JoinRuns = BTreeMap<String, Vec<NamedRun>>;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedRun {
-    pub name: String,
-    pub files: usize,
 }
 
 /// The id of the rows of a source's `[[table]]` in mq.

@@ -8,11 +8,11 @@ use std::thread::JoinHandle;
 
 use anyhow::{Result, anyhow, ensure};
 use holdfast_model::position::Position;
+use holdfast_tiers::join_index::run_service::{JoinRun, MergedEntries};
 
 use super::erased_owners::ErasedOwners;
 use super::layout::JoinLayout;
 use super::output::{JoinCounts, JoinOutput};
-use super::run_service::{JoinRun, MergedEntries};
 
 /// So many rows are decoded at once.
 const DECODED_ROWS: usize = 4_096;

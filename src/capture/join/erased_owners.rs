@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::id::{Key, KeyValue};
+use holdfast_tiers::join_index::entry::{JoinEntry, JoinedState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use super::entry::{JoinEntry, JoinedState};
 
 #[derive(Debug, Clone, Default)]
 pub struct ErasedOwners(Arc<[u64]>);

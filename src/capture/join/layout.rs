@@ -13,9 +13,9 @@ use arrow::row::{RowConverter, SortField};
 use holdfast_model::id::KeyValue;
 use holdfast_model::inheritance::ColumnPair;
 use holdfast_model::schema::{ColumnType, Table};
+use holdfast_tiers::join_index::entry::{FamilySlot, JoinedState, RowTag};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use super::entry::{FamilySlot, JoinedState, RowTag};
 use super::erased_owners::{ErasedOwners, owner_hash};
 use super::key_match::KeyMatch;
 use super::left_join::{JoinChanges, JoinSide, LeftJoin};

@@ -5,8 +5,8 @@
 
 use anyhow::{Result, ensure};
 use holdfast_model::position::Position;
+use holdfast_tiers::join_index::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 
-use super::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 use super::erased_owners::ErasedOwners;
 use super::key_match::KeyMatch;
 use super::output::{JoinCause, JoinOutput};

@@ -12,8 +12,8 @@ use holdfast_model::id::{partition_of_text, partitions_of_ints};
 use holdfast_model::position::Position;
 use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
 use holdfast_model::schema::Table;
+use holdfast_tiers::join_index::entry::JoinedState;
 
-use super::entry::JoinedState;
 use super::left_join::JoinSide;
 use super::output::JoinCause;
 use crate::position::joined_position;

@@ -8,9 +8,9 @@ use anyhow::{Result, ensure};
 use arrow::array::{Array, make_array};
 use holdfast_model::position::Position;
 use holdfast_model::schema::Table;
+use holdfast_tiers::join_index::entry::{JoinEntry, JoinedState};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entry::{JoinEntry, JoinedState};
 use super::layout::JoinLayout;
 use super::left_join::JoinSide;
 use super::marked_rows::{MarkedRows, RowMark};

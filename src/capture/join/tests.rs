@@ -11,17 +11,18 @@ use holdfast_model::id::Key;
 use holdfast_model::schema::ColumnType;
 use holdfast_model::zone::Tz;
 use holdfast_tiers::cold::parquet_store::ParquetStore;
+use holdfast_tiers::join_index::RunSizes;
+use holdfast_tiers::join_index::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
+use holdfast_tiers::join_index::folder_service::{JOIN_FOLDER, JoinFolder, SourceJoinFiles};
+use holdfast_tiers::join_index::memtable::JoinMemtable;
 use proptest::prelude::*;
 
 use super::JoinLimits;
-use super::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 use super::erased_owners::ErasedOwners;
-use super::folder_service::{JOIN_FOLDER, JoinFolder, SourceJoinFiles};
 use super::index_service::JoinIndex;
 use super::layout::JoinLayout;
 use super::left_join::{JoinChanges, JoinSide};
 use super::marked_rows::{MarkedRows, RowMark};
-use super::memtable::JoinMemtable;
 use super::output::{JoinCause, JoinOutput};
 use crate::checkpoint::JoinRuns;
 use crate::position::LogPlace;
@@ -131,7 +132,13 @@ fn index(files: SourceJoinFiles) -> JoinIndex {
 
 fn folder(filter_bytes: usize) -> (tempfile::TempDir, Arc<JoinFolder>) {
     let data = tempfile::tempdir().expect("a folder");
-    let folder = JoinFolder::new(data.path(), Arc::new(ParquetStore::in_memory(1, &catalog())), filter_bytes);
+    let folder = JoinFolder::new(
+        data.path(),
+        JOIN_FOLDER,
+        RunSizes::FOR_TESTS,
+        Arc::new(ParquetStore::in_memory(1, &catalog())),
+        filter_bytes,
+    );
     (data, folder)
 }
 
@@ -180,8 +187,9 @@ async fn i11_a_damaged_file_is_an_error_and_comes_back_from_cold_until_its_owner
     index.find(slot, &mut found)?;
     assert_eq!(found.len(), 1);
     drop(index);
-    assert!(folder.erase(1, vec!["db".into()], Vec::new()).await.is_err(), "cold has it");
+    assert!(!folder.erase(1, vec!["db".into()], Vec::new()).await?, "cold has it");
     assert_eq!(std::fs::read_dir(data.path().join(JOIN_FOLDER))?.count(), 0);
     own.clear_cold(&none).await?;
-    folder.erase(1, vec!["db".into()], Vec::new()).await
+    assert!(folder.erase(1, vec!["db".into()], Vec::new()).await?);
+    Ok(())
 }

@@ -12,6 +12,7 @@ use holdfast_model::position::Position;
 use holdfast_runtime::clock::instant;
 use holdfast_tiers::TierError;
 use holdfast_tiers::archive::file_service::{Compute, OffThread};
+use holdfast_tiers::join_index::run_service::JoinRun;
 
 use super::parts_service::CaptureParts;
 use crate::blocking_error::BlockingError;
@@ -26,7 +27,6 @@ use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
 use crate::join::output::{JoinOutput, JoinResult};
-use crate::join::run_service::JoinRun;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// A changing index is saved at every so many saves of the checkpoint: each time costs a file in cold storage.

@@ -16,6 +16,7 @@ use holdfast_rpc::message::DirectGates;
 use holdfast_runtime::clock::Clock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_tiers::TierError;
+use holdfast_tiers::join_index::folder_service::{JoinFolder, SourceJoinFiles};
 use holdfast_tiers::mq::Mq;
 use serde::Serialize;
 
@@ -26,7 +27,6 @@ use crate::checkpoint::CheckpointStore;
 use crate::compare::counted_service::CountedSide;
 use crate::join::JoinLimits;
 use crate::join::erased_owners::ErasedOwners;
-use crate::join::folder_service::{JoinFolder, SourceJoinFiles};
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;

@@ -119,7 +119,8 @@ impl PartitionGate {
             | BatchKind::Retraction { .. }
             | BatchKind::Pushed { .. }
             | BatchKind::Request
-            | BatchKind::GapNote { .. } => true,
+            | BatchKind::GapNote { .. }
+            | BatchKind::View => true,
         };
         self.counted.committed_batches += chunk.batches.iter().filter(is_of_mq).count() as u64;
         self.counted.committed_chunks += 1;

@@ -198,7 +198,8 @@ impl Sequencer {
             }
             BatchKind::Pushed { .. } | BatchKind::LossMarker { .. } | BatchKind::MqOffsets => {}
             // Gates publish none of these.
-            BatchKind::Captured { .. } | BatchKind::Retraction { .. } | BatchKind::GapNote { .. } => {}
+            BatchKind::Captured { .. } | BatchKind::Retraction { .. } | BatchKind::GapNote { .. } | BatchKind::View => {
+            }
         }
     }
 

@@ -46,6 +46,10 @@ pub fn find_table(catalog: &Catalog, name: &str) -> Result<Arc<Table>, Problem> 
         let detail = format!("the rows of '{name}' come inside those of '{parent}'; send them there, in '{array}'");
         return Err(Problem::new(StatusCode::CONFLICT, "nested-table", "Nested table", detail));
     }
+    if table.is_of_view() {
+        let detail = format!("'{}' is a maintained view; send rows to the tables that it reads", table.name);
+        return Err(Problem::new(StatusCode::CONFLICT, "maintained-view", "Maintained view", detail));
+    }
     match catalog.stream(&table.name).filter(|_| table.history.captured_from().is_none()) {
         _ if table.filter.is_some() => {
             let detail = format!(

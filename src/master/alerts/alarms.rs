@@ -189,7 +189,7 @@ fn unowned(group: &GroupView<'_>, required: &BTreeSet<Task>) -> Vec<Condition> {
     let kind = |task: &Task| match task {
         Task::Gate(_) => 0,
         Task::Compute(_) => 1,
-        Task::Capture(_) | Task::Archive(_) | Task::AnalyseQueries(_) => 2,
+        Task::Capture(_) | Task::Archive(_) | Task::AnalyseQueries(_) | Task::View(_) => 2,
         Task::Store => 3,
     };
     let mut counts = [0; KINDS.len()];
@@ -242,8 +242,8 @@ fn from_reports(now_ms: i64, group: &GroupView<'_>, sessions: &NodeSessions) -> 
             if let (Task::Gate(partition) | Task::Compute(partition), true) = (task, reported.gaps > 0) {
                 gaps.insert(partition.0);
             }
-            if let (Task::Capture(source), Some(found)) = (task, &reported.inexact) {
-                differed.push(format!("{source}: {found}"));
+            if let (Task::Capture(name) | Task::View(name), Some(found)) = (task, &reported.inexact) {
+                differed.push(format!("{name}: {found}"));
             }
             match state {
                 TaskState::Failing if reported.is_withheld => withheld.push(format!("{task}: {detail}")),

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_model::definition_set::NewDefinitions;
-use holdfast_model::definition_set::captured_sources;
+use holdfast_model::definition_set::{captured_sources, maintained_views};
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::mode::Tier;
 use holdfast_model::report::NodeReport;
@@ -118,7 +118,8 @@ pub struct Controller {
 fn required_tasks(config: &ControllerConfig, group: &GroupView<'_>) -> BTreeSet<Task> {
     let defined = group.catalog.definition_text().and_then(|it| captured_sources(&it.text));
     let tasks = standing_tasks(config.partitions, defined.as_deref().unwrap_or(&config.sources));
-    tasks.into_iter().chain(config.is_store_a_task.then_some(Task::Store)).collect()
+    let views = group.catalog.definition_text().into_iter().flat_map(|it| maintained_views(&it.text));
+    tasks.into_iter().chain(views.map(Task::View)).chain(config.is_store_a_task.then_some(Task::Store)).collect()
 }
 
 impl Controller {

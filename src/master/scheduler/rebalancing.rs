@@ -149,7 +149,7 @@ impl Controller {
         self.shutting_down.retain(|node, boot| group.catalog.node(node).is_some_and(|it| it.profile.boot == *boot));
     }
 
-    /// Ends the tasks of sources that are not defined any more. If only files name them, it waits until no node runs them: others may
+    /// Ends the tasks of views and sources that are not defined any more. If only files name sources, it waits until no node runs them: others may
     /// have the older configuration. Checkpoints stay, for the sources may come back. The analysis of queries ends with the last
     /// node that can own it.
     pub(super) fn end_tasks(&mut self, now_ms: i64, group: &GroupView<'_>, effects: &mut Vec<Effect>) {
@@ -160,6 +160,7 @@ impl Controller {
                 !self.required_tasks.contains(*task)
                     && (now.owner.is_none() || is_defined() || self.alarms.is_stuck(now_ms, task))
             }
+            Task::View(_) => !self.required_tasks.contains(*task),
             Task::AnalyseQueries(_) => !group.catalog.nodes().any(|node| node.can_own(task)),
             _ => false,
         };

@@ -200,6 +200,14 @@ codes! {
         "the metric's keep_days was lower, and they were removed",
         "Drop the metric and define it again, to go on with the rows that it has.";
 
+    // Maintained views.
+    ViewBeingComputed "view-being-computed":
+        "the view is new, or has changed much, and not all of its rows are there yet",
+        "Wait: it ends by itself. If it lasts, `holdfast status` says what the view waits for.";
+    ViewUncomputable "view-uncomputable":
+        "the view cannot be computed over some rows; `holdfast status` says why",
+        "Correct those rows, or the view's SQL.";
+
     // Time zones and clocks.
     ZoneRecount "zone-recount":
         "the rules of time zones have changed: {} % of the rows from before are counted",

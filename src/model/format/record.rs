@@ -18,6 +18,7 @@ use crate::omitted_days::OmittedTable;
 use crate::quality::{Record, Unavailable};
 use crate::row_choice::RowChoices;
 use crate::staged_copy::StagedCopy;
+use crate::view_batch::ViewProgress;
 
 const DOUBTS: SectionTag<Vec<Doubt>> = SectionTag::required(1);
 const OMITTED: SectionTag<Vec<OmittedTable>> = SectionTag::required(2);
@@ -27,6 +28,7 @@ const IS_ROLLED_BACK: SectionTag<bool> = SectionTag::ignorable(5);
 const ROW_CHOICES: SectionTag<RowChoices> = SectionTag::required(20);
 const DELETED_KEYS: SectionTag<u32> = SectionTag::ignorable(21);
 const STAGED_COPIES: SectionTag<Vec<StagedCopy>> = SectionTag::ignorable(22);
+const VIEWS: SectionTag<Vec<ViewProgress>> = SectionTag::required(23);
 const RESTORED: SectionTag<Option<i64>> = SectionTag::ignorable(40);
 
 #[derive(Serialize, Deserialize)]
@@ -53,6 +55,7 @@ impl<'a> StoredRecord<'a> {
             lead.sections.put(ROW_CHOICES, &record.row_choices);
             lead.sections.put(DELETED_KEYS, &record.deleted_keys);
             lead.sections.put(COMMITS, &record.commits);
+            lead.sections.put(VIEWS, &record.views);
             lead.sections.put(STAGED_COPIES, &record.staged_copies);
             lead.sections.put(IS_ROLLED_BACK, &record.is_rolled_back);
             lead.sections.put(RESTORED, &record.restored_ms);
@@ -85,6 +88,7 @@ impl<'a> StoredRecord<'a> {
             row_choices: sections.take(ROW_CHOICES)?,
             deleted_keys: sections.take(DELETED_KEYS)?,
             commits: sections.take(COMMITS)?,
+            views: sections.take(VIEWS)?,
             staged_copies: sections.take(STAGED_COPIES)?,
             is_rolled_back: sections.take(IS_ROLLED_BACK)?,
             cluster_version,

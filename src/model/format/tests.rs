@@ -15,6 +15,7 @@ use crate::quality::{Record, Unavailable};
 use crate::report::{NodeReport, TaskReport, TaskState};
 use crate::staged_copy::StagedCopy;
 use crate::task::Task;
+use crate::view_batch::ViewProgress;
 
 const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::POSITIONAL, ClusterVersion::SECTIONS];
 
@@ -50,6 +51,11 @@ fn full_record(cluster_version: ClusterVersion) -> Record {
         zone_rules: Some(99),
         row_choices: cluster_version.has_sections().then(|| ("orders".into(), 4)).into_iter().collect(),
         deleted_keys: cluster_version.has_sections().into(),
+        views: Vec::from_iter(cluster_version.has_sections().then(|| ViewProgress {
+            table: "lines".into(),
+            as_of_ms: 850,
+            commit: Some(reached),
+        })),
         staged_copies: Vec::from_iter(
             cluster_version
                 .has_sections()

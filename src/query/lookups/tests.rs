@@ -78,7 +78,7 @@ fn view(rest: &str) -> View {
         sql: format!("{SELECT} {rest}"),
         owner: Some("merchant_id".into()),
         metric: true,
-        converts: None,
+        ..View::default()
     }
 }
 
@@ -120,9 +120,7 @@ impl Shop {
     fn define(&self, view: View) -> Result<(), QueryError> {
         let mut catalog = catalog_of(&[DEFINITIONS, TABLES].concat(), Calendar::utc());
         let sql = "select * from kinds".into();
-        catalog
-            .add_view(View { name: "own".into(), sql, owner: Some("secret".into()), metric: false, converts: None })
-            .unwrap();
+        catalog.add_view(View { name: "own".into(), sql, owner: Some("secret".into()), ..View::default() }).unwrap();
         catalog.add_view(view.clone()).unwrap();
         view_schema(&view, &catalog).map(|_| self.world.service.present.put(catalog.into()))
     }

@@ -87,7 +87,7 @@ impl ExchangeRates {
             )
         };
         let (name, converts) = (view_name(source, table), Some(table.to_owned()));
-        View { name, sql, owner: source.owner.clone(), metric: source.is_metric, converts }
+        View { name, sql, owner: source.owner.clone(), metric: source.is_metric, converts, ..View::default() }
     }
 }
 

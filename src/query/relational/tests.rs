@@ -142,9 +142,7 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
     let items = "[[table]]\nname = 'items'\nkey = ['id']\ncolumns = { id = 'int', order_id = 'int', note = 'text' }";
     let mut catalog = fixture::catalog_of(&[fixture::DEFINITIONS, items].concat(), Calendar::utc());
     let sql = "select merchant_id, order_id, note from orders join items using (order_id)".into();
-    catalog
-        .add_view(View { name: "lines".into(), sql, owner: Some("merchant_id".into()), metric: false, converts: None })
-        .unwrap();
+    catalog.add_view(View { name: "lines".into(), sql, owner: Some("merchant_id".into()), ..View::default() }).unwrap();
     let conditions_on = |caller: &Caller| {
         let sql = "select 1 from lines where note like 'a%' and order_id = 4";
         let input = PlanningInput {

@@ -11,6 +11,7 @@ use holdfast_model::block::MetricTableId;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::commit::{Commit, ShownCommits};
 use holdfast_model::id::PartitionId;
+use holdfast_model::quality::Record;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::SinkQuery;
@@ -33,14 +34,32 @@ struct ReachedCommit {
     lag_ms: i64,
 }
 
-/// What all partitions last said of a source, for the queries that follow immediately.
+/// What must have reached a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct CommitScope {
+    source: String,
+    /// Maintained ones. They have only the commits of their steps, and the other tables go back to those (design V7).
+    views: BTreeSet<Arc<str>>,
+}
+
+impl CommitScope {
+    fn shown(&self, record: &Record) -> Option<ShownCommits> {
+        let mut shown = ShownCommits::of(record, &self.source);
+        for view in &self.views {
+            shown = shown?.shared_with(ShownCommits::only(record.view(view)?.commit?));
+        }
+        shown
+    }
+}
+
+/// What all partitions last said, for the queries that follow immediately.
 #[derive(Debug, Default)]
-struct RecentCommit(Mutex<Option<(String, Instant, Option<ReachedCommit>)>>);
+struct RecentCommit(Mutex<Option<(CommitScope, Instant, Option<ReachedCommit>)>>);
 
 impl RecentCommit {
-    fn get(&self, source: &str) -> Option<Option<ReachedCommit>> {
+    fn get(&self, scope: &CommitScope) -> Option<Option<ReachedCommit>> {
         let known = lock(&self.0);
-        known.as_ref().filter(|(of, until, _)| of == source && instant() < *until).map(|(.., reached)| *reached)
+        known.as_ref().filter(|(of, until, _)| of == scope && instant() < *until).map(|(.., reached)| *reached)
     }
 }
 
@@ -79,8 +98,10 @@ impl CommitChooser {
         if !(started.is_repeat || partitions.len() > 1 || are_rows && queries.len() > 1) {
             return None;
         }
+        let views = tables().map(|table| &table.metric.table).filter(|table| table.is_of_view());
+        let scope = CommitScope { source: source.to_owned(), views: views.map(|view| view.name.clone()).collect() };
         // Boxed, since every query's future would have room for it otherwise.
-        let reached = Box::pin(self.reached_commit((source, tables().next()?.id), partitions, started));
+        let reached = Box::pin(self.reached_commit(scope, tables().next()?.id, partitions, started));
         let ReachedCommit { commit, lag_ms } = reached.await?;
         let age_ms = u64::try_from(self.reader.clock.now_ms() - commit.as_of_ms).unwrap_or(0);
         // The query itself takes time, too.
@@ -90,26 +111,28 @@ impl CommitChooser {
 
     async fn reached_commit(
         &self,
-        (source, table): (&str, MetricTableId),
+        scope: CommitScope,
+        table: MetricTableId,
         partitions: BTreeSet<PartitionId>,
         started: Started,
     ) -> Option<ReachedCommit> {
         let (is_of_all, began) = (partitions.len() == usize::from(self.partitions), instant());
-        if let Some(recent) = self.recent_commit.get(source).filter(|_| is_of_all && !started.is_repeat) {
+        if let Some(recent) = self.recent_commit.get(&scope).filter(|_| is_of_all && !started.is_repeat) {
             return recent;
         }
-        let reached = self.ask_owners((source, table), partitions).await;
+        let reached = self.ask_owners(&scope, table, partitions).await;
         if is_of_all {
             let kept =
                 reached.map_or(began.elapsed() * FAILURE_PAUSES, |_| self.reader.settings.local_max_age.duration());
-            *lock(&self.recent_commit.0) = Some((source.to_owned(), instant() + kept, reached));
+            *lock(&self.recent_commit.0) = Some((scope, instant() + kept, reached));
         }
         reached
     }
 
     async fn ask_owners(
         &self,
-        (source, table): (&str, MetricTableId),
+        scope: &CommitScope,
+        table: MetricTableId,
         partitions: BTreeSet<PartitionId>,
     ) -> Option<ReachedCommit> {
         let ask = |partition| self.reader.owners.read(partition, SinkQuery::record_only(table), None);
@@ -117,8 +140,8 @@ impl CommitChooser {
         let (mut shared, mut as_of_ms) = (None, i64::MAX);
         while let Some(answer) = answers.next().await {
             let record = answer.inspect_err(|error| debug!(%error, "an owner names no commit")).ok()?.record?;
-            let Some(shown) = ShownCommits::of(&record, source) else {
-                debug!(source, "an owner knows no commit yet");
+            let Some(shown) = scope.shown(&record) else {
+                debug!(source = scope.source, "an owner knows no commit yet");
                 return None;
             };
             (shared, as_of_ms) = (Some(shown.shared_with(shared.unwrap_or(shown))?), as_of_ms.min(record.as_of_ms));

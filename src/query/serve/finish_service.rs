@@ -12,8 +12,10 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::Epoch;
 use holdfast_model::schema::Table;
+use holdfast_model::token::IngestToken;
 use holdfast_rpc::caller::Caller;
 use holdfast_runtime::clock::instant;
+use holdfast_tiers::OwnerReads;
 use tokio::time::{sleep, timeout_at};
 
 use super::agreements_service::Agreements;
@@ -23,6 +25,7 @@ use super::share_service::QueryShare;
 use crate::QueryError;
 use crate::asked_days::AskedDays;
 use crate::consistency::Consistency;
+use crate::maintained::after_service::ViewsAfter;
 use crate::measures::expansion::{Expansion, MeasureDoubts};
 use crate::named_data::NamedData;
 use crate::note::AnswerNote;
@@ -129,6 +132,20 @@ impl DraftAnswer {
         self.reads.retry();
     }
 
+    /// An error: it may lack the rows of the request, though the partitions that it has read have counted them.
+    async fn check_after(
+        &self,
+        token: Option<&IngestToken>,
+        views: &mut ViewsAfter,
+        owners: &dyn OwnerReads,
+    ) -> Result<(), QueryError> {
+        let Some(token) = token else { return Ok(()) };
+        if self.tables.iter().any(|table| table.is_of_view()) {
+            Box::pin(views.check(owners, token, &self.quality)).await?;
+        }
+        rows_that_wait(token, &self.quality).map_or(Ok(()), Err)
+    }
+
     /// Is it of no single commit, and is another run worth its cost?
     fn needs_commit(&self, request: QueryRequest<'_>) -> bool {
         let is_worth_it = match self.quality.consistency {
@@ -143,6 +160,7 @@ impl DraftAnswer {
         let Self { rows, mut quality, tables, mut reads, timing, share, .. } = self;
         // A verification may have corrected rows since a precomputed answer was made.
         let is_of_now = quality.served_by != [ServedBy::Precomputed];
+        let tables: Vec<_> = tables.iter().flat_map(|table| catalog.origins(table)).cloned().collect();
         let verified_ms =
             agreements.of_all(catalog, &tables).filter(|at_ms| is_of_now || Some(*at_ms) <= quality.as_of_ms);
         quality.is_of_topic |= tables.iter().any(|table| catalog.is_from_topic(&table.name));
@@ -241,7 +259,7 @@ impl QueryService {
         started: Started,
     ) -> Result<QueryResult, QueryError> {
         let (patience, mut skip_cache) = (started.at + DIRECTORY_PATIENCE, false);
-        let mut doubts = MeasureDoubts::default();
+        let (mut doubts, mut views_after) = (MeasureDoubts::default(), ViewsAfter::default());
         loop {
             let plans = self.plans();
             let expanded = planning_service::expanded(&self.pools, &plans, request, caller, doubts.guards()).await?;
@@ -277,7 +295,7 @@ impl QueryService {
             if reveals && !caller.has_list() {
                 draft.quality.reveal();
             }
-            if let Some(error) = request.after.and_then(|token| rows_that_wait(token, &draft.quality)) {
+            if let Err(error) = draft.check_after(request.after, &mut views_after, &*self.reader.owners).await {
                 drop(draft);
                 pause_unless_late(self.end_of_waits(started), error).await?;
                 continue;

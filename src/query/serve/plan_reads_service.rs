@@ -92,7 +92,8 @@ impl<'a> PlanReads<'a> {
             && partitions_of(&self.queries, thread.partitions).len() == 1
             && let Some(record) = self.results(scan)?.evidence.first().and_then(|it| it.record.as_ref())
         {
-            self.shown = ShownCommits::of(record, source).and_then(|shown| shown.whole_from.and(Some(shown.reached)));
+            let shown = ShownCommits::of_table(record, source, &scan.table.metric.table.name);
+            self.shown = shown.and_then(|shown| shown.whole_from.and(Some(shown.reached)));
         }
         Ok(())
     }

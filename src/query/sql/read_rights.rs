@@ -28,11 +28,13 @@ pub fn is_listed(name: &str, catalog: &Catalog, caller: &Caller) -> bool {
     match catalog.view(name).map(Arc::as_ref) {
         Some(View { converts: Some(source), .. }) => is_listed(source, catalog, caller),
         Some(view) => caller.may_read_view(&view.name),
+        None if catalog.maintained_view(name).is_some() => caller.may_read_view(name),
         None => catalog.metric_table(name).is_some_and(|table| caller.may_read_metric(&table.metric.name)),
     }
 }
 
-/// May the caller read `table`, whatever its scopes, because the query reaches it through these views? The outermost is first.
+/// May the caller read `table`, whatever its scopes, because it is a listed view, or the query reaches it through these views? The
+/// outermost is first.
 pub fn is_opened_by(views: &[&View], table: &MetricTable, caller: &Caller) -> bool {
     let opens = |(depth, view): (usize, &&View)| match (&view.converts, views.get(depth + 1)) {
         // It opens the rates, and never its source.
@@ -40,7 +42,8 @@ pub fn is_opened_by(views: &[&View], table: &MetricTable, caller: &Caller) -> bo
         (Some(source), None) => !table.metric.table.is_named(source),
         (None, _) => view.metric || caller.has_list(),
     };
-    views.iter().enumerate().any(opens)
+    let is_listed_view = table.metric.table.is_of_view() && caller.has_list() && caller.may_read_view(&table.name);
+    is_listed_view || views.iter().enumerate().any(opens)
 }
 
 /// Plans of single tables are made once for all callers, so their errors name anything. A caller with a list gets only the plans that it

@@ -79,7 +79,9 @@ pub fn find<'a>(name: &str, catalog: &'a Catalog, caller: &Caller) -> Option<Vis
     if let Some(view) = catalog.view(name) {
         return readable_schema(view, catalog, caller).map(|schema| VisibleTable::View(view, schema));
     }
-    let table = catalog.metric_table(name).or_else(|| catalog.row_table(name).filter(|_| caller.sees_rows))?;
+    // Of all rows, a list has only those of maintained views.
+    let sees_rows = caller.sees_rows || caller.has_list();
+    let table = catalog.metric_table(name).or_else(|| catalog.row_table(name).filter(|_| sees_rows))?;
     (caller.only.is_none() || table.metric.table.has_owner()).then_some(VisibleTable::Stored(table))
 }
 

@@ -154,6 +154,10 @@ impl Reads {
 }
 
 impl WatchedRead {
+    pub fn as_of_ms_in(&self, record: &Record) -> i64 {
+        record.table_as_of_ms(&self.table.metric.table.name)
+    }
+
     pub fn is_concerned_by(&self, gap: &Doubt) -> bool {
         ["", &*self.table.name, &*self.table.metric.table.name].contains(&gap.table.as_str())
             && gap.concerns(self.keys.as_deref())

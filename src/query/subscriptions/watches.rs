@@ -218,12 +218,15 @@ fn has_same_gaps(one: &Record, (other, more): (&Record, &[Doubt]), matters: impl
 /// The `as_of` of a read that nothing has changed. An earlier state than its own says nothing of it.
 fn advanced_ms(read: &WatchedRead, watch: Option<&PartitionWatch>, now_ms: i64) -> i64 {
     let latest = watch.map(|watch| &watch.latest).filter(|it| it.changes.last() >= state_of(read.record.version));
-    let believed_ms = latest.map(|it| it.record.as_of_ms).filter(|as_of_ms| *as_of_ms <= now_ms + CLOCK_OFF_MAX_MS);
-    read.record.as_of_ms.max(believed_ms.unwrap_or(i64::MIN))
+    let believed_ms =
+        latest.map(|it| read.as_of_ms_in(&it.record)).filter(|as_of_ms| *as_of_ms <= now_ms + CLOCK_OFF_MAX_MS);
+    read.as_of_ms_in(&read.record).max(believed_ms.unwrap_or(i64::MIN))
 }
 
 fn has_other_delay(read: &WatchedRead, as_of_ms: i64, computed_ms: [i64; 2], now_ms: i64) -> bool {
-    computed_ms.iter().any(|then_ms| is_delayed(read.record.as_of_ms, *then_ms) != is_delayed(as_of_ms, now_ms))
+    computed_ms
+        .iter()
+        .any(|then_ms| is_delayed(read.as_of_ms_in(&read.record), *then_ms) != is_delayed(as_of_ms, now_ms))
 }
 
 fn is_delayed(as_of_ms: i64, now_ms: i64) -> bool {

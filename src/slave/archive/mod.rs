@@ -15,6 +15,7 @@ pub mod refill_service;
 pub mod refills;
 pub mod retractions;
 pub mod row_balance;
+mod row_tail;
 pub mod waiting_rows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,12 +24,13 @@ use std::sync::Arc;
 use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec::CodecError;
-use holdfast_model::id::Key;
+use holdfast_model::id::{Key, Tip};
 use holdfast_model::schema::Table;
 use holdfast_model::units::Millis;
 use holdfast_model::window::Calendar;
 use holdfast_runtime::backoff::Backoff;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::listing::{ListedRows, ListingCursor, TableListing};
 use holdfast_tiers::archive::{FileContent, FileJob, FileOutcome, JobRows, MadeFile, RowDays, rows_file};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +39,7 @@ use crate::files::attempts::Attempts;
 use crate::files::key_share::KeyShare;
 use crate::files::replaced::{ReplacedFile, ReplacedFiles};
 use crate::files::unreadable::UnreadableFiles;
+use row_tail::RowTail;
 use waiting_rows::WaitingRows;
 
 /// Rows that wait may need this many times their share of memory. Then counting waits.
@@ -82,6 +85,8 @@ pub struct Archive {
     /// A file is being read for metrics that lack its rows.
     is_reading: bool,
     reads: Attempts,
+    /// Once a view's task has asked. Whatever removes rows without taking them back ends it.
+    tail: Option<RowTail>,
 }
 
 /// Rows of earlier days may not be in the archive.
@@ -176,12 +181,14 @@ impl Archive {
     /// Adds rows that were counted. None is of a deleted key.
     pub fn add(&mut self, table: &Table, rows: EncodedRows) {
         if rows.count > 0 {
+            self.tail.iter_mut().for_each(|tail| tail.add(&table.name, &rows));
             self.waiting.entry(table.name.clone()).or_default().push(table, rows);
         }
     }
 
     /// The table's rows are read again from its source: those here count no more. Gives their files.
     pub fn clear(&mut self, table: &str) -> Vec<Arc<str>> {
+        self.tail = None;
         self.waiting.retain(|name, _| **name != *table);
         if let Some(writing) = self.writing.as_mut().filter(|writing| *writing.table == *table) {
             writing.rows = None;
@@ -220,6 +227,7 @@ impl Archive {
     /// Takes the rows of these partition keys out of memory now, and out of files soon.
     pub fn erase(&mut self, catalog: &Catalog, keys: &Arc<BTreeSet<Key>>) {
         (self.deleted_keys, self.is_tidy) = (keys.clone(), false);
+        self.tail = None;
         self.stop_writing();
         for table in catalog.tables() {
             let Some(waiting) = self.waiting.remove(&table.name) else { continue };
@@ -251,6 +259,7 @@ impl Archive {
 
     /// For a cluster without a cold tier, which keeps no rows.
     pub fn discard_waiting(&mut self, catalog: &Catalog) {
+        self.tail = None;
         self.stop_writing();
         for table in catalog.tables() {
             for rows in self.waiting.remove(&table.name).iter().flat_map(WaitingRows::batches) {
@@ -263,6 +272,7 @@ impl Archive {
     /// An operator has declared a file lost. Gives the day from which on the table's rows are complete.
     pub fn lose(&mut self, name: &str) -> Option<Day> {
         let gone = self.files.extract_if(.., |file| *file.name == *name).last()?;
+        self.tail = None;
         self.lacks_before(&gone.table, gone.days.last.saturating_add(1));
         Some(self.complete_from(&gone.table))
     }
@@ -324,7 +334,8 @@ impl Archive {
         self.merging.clone()
     }
 
-    fn first_day(&self, table: &str) -> Day {
+    /// Rows of earlier days have expired.
+    pub fn first_day(&self, table: &str) -> Day {
         self.first_days.get(table).copied().unwrap_or(Day::MIN)
     }
 
@@ -363,11 +374,47 @@ impl Archive {
             self.lacks_before(&table, self.first_day(&table));
         }
         self.is_tidy = false;
+        self.tail.iter_mut().for_each(RowTail::on_files_changed);
         self.files.retain(|file| !merged.contains(&file.name));
         let deleted_keys = u32::try_from(deleted_keys).unwrap_or(u32::MAX);
         let archived = |MadeFile { name, content, days }| ArchivedFile { name, table, content, deleted_keys, days };
         self.files.extend(file.map(archived));
         merged
+    }
+
+    // --- maintained views ---
+
+    /// Keeps the latest rows of their tables from now on. `id`: for a new tail.
+    pub fn follow(&mut self, catalog: &Catalog, id: Tip) -> ListingCursor {
+        let tables =
+            || catalog.maintained_views().iter().flat_map(|view| view.tables()).map(|table| table.name.clone());
+        self.tail.get_or_insert_with(|| RowTail::new(id, tables().collect())).cursor()
+    }
+
+    pub fn trim_tail(&mut self, now_ms: i64, most_bytes: usize) {
+        self.tail.iter_mut().for_each(|tail| tail.trim(now_ms, most_bytes));
+    }
+
+    pub fn tail_bytes(&self) -> usize {
+        self.tail.as_ref().map_or(0, RowTail::bytes)
+    }
+
+    pub fn listing(&self, table: &str, known: Option<ListingCursor>) -> TableListing {
+        let followed = self.tail.as_ref().zip(known);
+        let added = followed.and_then(|(tail, known)| tail.since(known, table));
+        let has_same_files = followed.is_some_and(|(tail, known)| tail.cursor().file_changes == known.file_changes);
+        let places = (added.is_none() || !has_same_files).then(|| self.listed_rows(table));
+        TableListing { added, places, ..TableListing::default() }
+    }
+
+    pub fn listed_rows(&self, table: &str) -> ListedRows {
+        let files = || self.files.iter().filter(|file| *file.table == *table);
+        let waiting = self.waiting().filter(|(name, _)| ***name == *table);
+        ListedRows {
+            files: files().map(|file| file.name.clone()).collect(),
+            file_rows: files().map(|file| u64::from(file.content.rows)).sum(),
+            waiting: waiting.flat_map(|(_, rows)| rows).cloned().collect(),
+        }
     }
 
     // --- splits ---

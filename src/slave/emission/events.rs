@@ -15,6 +15,7 @@ use holdfast_model::omitted_days::{OmittedDays, OmittedTable};
 use holdfast_model::quality::{Record, Unavailable};
 use holdfast_model::row_choice::RowChoices;
 use holdfast_model::staged_copy::StagedCopy;
+use holdfast_model::view_batch::ViewProgress;
 use holdfast_tiers::{SinkHead, SinkWrite};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,7 @@ pub struct QualityStatement {
     pub row_choices: RowChoices,
     pub deleted_keys: u32,
     pub commits: Vec<SourceCommits>,
+    pub views: Vec<ViewProgress>,
     pub staged_copies: Vec<StagedCopy>,
     pub cluster_version: ClusterVersion,
 }
@@ -65,6 +67,7 @@ impl QualityStatement {
             row_choices,
             commits,
             deleted_keys: self.deleted_keys,
+            views: self.views,
             staged_copies: self.staged_copies,
             is_rolled_back: false,
             cluster_version,

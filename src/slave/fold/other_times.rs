@@ -42,9 +42,10 @@ fn day(at_us: i64) -> Day {
     at_us.div_euclid(DAY_US).clamp((*ALL_DAYS.start()).into(), (*ALL_DAYS.end()).into()) as Day
 }
 
-/// Does only the slave notice that other rules have read the table's times? Capture reads a database again by itself.
+/// Does only the slave notice that other rules have read the table's times? Capture reads a database again by itself, and a view
+/// follows its inputs.
 pub fn keeps_misread_times(catalog: &Catalog, table: &str) -> bool {
-    catalog.stream(table).is_none() || catalog.is_from_topic(table)
+    catalog.maintained_view(table).is_none() && (catalog.stream(table).is_none() || catalog.is_from_topic(table))
 }
 
 /// Those whose times other rules can misread. UTC's never change.

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use holdfast_model::block::Day;
 use holdfast_model::commit::Commit;
-use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::SourceId;
+use holdfast_model::id::Tip;
 use holdfast_model::metric::MetricTable;
 use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
-use holdfast_tiers::TierError;
+use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::listing::{ListedRows, ListingQuery, PartitionListing};
 use holdfast_tiers::archive::{ArchivedRows, FileError};
+use holdfast_tiers::{STATE, TierError};
 
 use super::Partition;
 use super::file_tasks::FileTask;
@@ -23,8 +25,8 @@ use crate::archive::Limits;
 use crate::archive::refill_job::RefillJob;
 use crate::fold::counting::days_beside;
 use crate::fold::{Fold, extremes};
-use crate::state::AggregateState;
 use crate::state::metric_gaps::MetricGaps;
+use crate::state::{AggregateState, view_listing};
 
 impl Partition {
     pub(super) fn archive_limits(&self) -> Limits {
@@ -127,44 +129,49 @@ impl Partition {
     /// Where the rows of a table are, as of this moment.
     pub fn archived_rows(&mut self, table: &str) -> Result<ArchivedRows, TierError> {
         let mut record = self.read_record()?;
-        record.missing.extend(self.archive_gaps(table));
+        record.missing.extend(self.metric_gaps().archive_gaps(table));
         let CountedPlaces { files, waiting, deleted_keys } = self.row_places(table);
         Ok(ArchivedRows { record: record.into(), files, waiting, deleted_keys })
-    }
-
-    /// What queries over a table's rows lack, besides the gaps of the record.
-    pub(super) fn archive_gaps(&self, table: &str) -> Vec<Doubt> {
-        let mut gaps = self.state.fold.zones.misread_rows(table, &self.catalog);
-        let complete_from = self.state.archive.complete_from(table);
-        if complete_from > Day::MIN {
-            gaps.push(
-                Doubt::new(DoubtCode::RowsNotArchived, table).during(self.metric_gaps().hours_before(complete_from)),
-            );
-        }
-        gaps
     }
 
     /// As `archived_rows`, at this commit if that is possible.
     pub fn archived_rows_at(&mut self, table: &str, commit: Commit) -> Result<ArchivedRows, TierError> {
         let mut archived = self.archived_rows(table)?;
-        if let Some(source) = self.catalog.only_source(table)
-            && let Some(table) = self.catalog.tables().iter().find(|known| *known.name == *table)
-            && let Some(later) = self.state.undo.after(commit, source, table)
-        {
-            later.undo_in(&mut archived.waiting);
-            date_back(Arc::make_mut(&mut archived.record), source.into(), commit, later.batch_count());
+        let found = self.catalog.tables().iter().find(|known| *known.name == *table);
+        let Some((table, source)) = found.zip(self.catalog.only_source(table)) else { return Ok(archived) };
+        let undone = match table.is_of_view() {
+            true => self.state.views.back_to(table, commit).map(|later| {
+                archived.waiting.extend(later.iter().map(|rows| EncodedRows::encode(table, rows)));
+                later.len()
+            }),
+            false => self.state.undo.after(commit, source, table).map(|later| {
+                later.undo_in(&mut archived.waiting);
+                later.batch_count()
+            }),
+        };
+        if let Some(undone) = undone {
+            date_back(Arc::make_mut(&mut archived.record), &table.name, source.into(), commit, undone);
         }
         Ok(archived)
     }
 
-    fn row_places(&self, table: &str) -> CountedPlaces {
-        let files = self.state.archive.files().iter().filter(|file| *file.table == *table);
-        let waiting = self.state.archive.waiting().filter(|(name, _)| ***name == *table);
-        CountedPlaces {
-            files: files.map(|file| file.name.clone()).collect(),
-            waiting: waiting.flat_map(|(_, rows)| rows).cloned().collect(),
-            deleted_keys: self.deleted_keys.clone(),
+    /// For the task of a maintained view.
+    pub fn listing(&mut self, query: &ListingQuery) -> Result<PartitionListing, TierError> {
+        let refuse = |reason: &str| Err(TierError::Unavailable { tier: STATE, reason: reason.into() });
+        let view = self.catalog.maintained_view(&query.view).filter(|view| view.fingerprint() == query.fingerprint);
+        let Some(view) = view.cloned() else { return refuse("the partition's owner has other definitions") };
+        if !self.state.cluster_version.has_sections() {
+            return refuse("maintained views need cluster version 6");
         }
+        let record = self.read_record()?;
+        // Each record that is read has a number of its own.
+        let tail_id = Tip::new(self.epoch, self.state_reads);
+        Ok(view_listing::list(&mut self.state, &self.catalog, &view, query, &record, tail_id))
+    }
+
+    fn row_places(&self, table: &str) -> CountedPlaces {
+        let ListedRows { files, waiting, .. } = self.state.archive.listed_rows(table);
+        CountedPlaces { files, waiting, deleted_keys: self.deleted_keys.clone() }
     }
 
     /// What a capture compares with its database, as of this moment.
@@ -199,6 +206,8 @@ impl Partition {
             Some((table.name.to_string(), self.state.backfill.missing(table.id)?.progress()?))
         };
         let held = self.catalog.staged_tables().iter().filter(|table| self.metric_gaps().lacks_more(table).is_some());
+        let of_views = self.catalog.staged_tables().iter();
+        let held = held.chain(of_views.filter(|table| self.state.views.is_being_computed(&table.metric.table)));
         let held = held.chain(self.awaited_copies()).map(|table| (table.name.to_string(), (0, 1)));
         held.chain(self.catalog.counted_tables().filter_map(progress)).collect()
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use holdfast_model::batch::Chunk;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::Doubt;
 use holdfast_model::id::{PartitionId, SourceId, Tip};
 use holdfast_tiers::SinkHead;
 use holdfast_tiers::archive::file_service;

@@ -111,6 +111,7 @@ impl Partition {
         // Until all of a deleted key's blocks are gone, the state is of no commit.
         if !self.deleted_keys.is_empty() && self.removed_keys().len() < self.deleted_keys.len() {
             self.state.undo = UndoLogs::default();
+            self.state.views.forget_steps();
         }
         let since_ms = self.uncommitted_since_ms.unwrap_or(now_ms).min(now_ms);
         self.uncommitted_since_ms = self.state.undo.has_open_transaction().then_some(since_ms);
@@ -324,6 +325,7 @@ impl Partition {
                 .chain(self.state.skipped.doubts())
                 .flat_map(|gap| self.with_gaps_of_items(gap))
                 .chain(unread)
+                .chain(self.metric_gaps().view_gaps())
                 .chain(self.lost_pushes())
                 .chain(self.removed_days())
                 .chain(self.metric_gaps().missing_history())
@@ -344,6 +346,7 @@ impl Partition {
                 false => 0,
             },
             commits: self.state.undo.shown().collect(),
+            views: self.state.views.progress(&self.catalog),
             staged_copies: Vec::new(),
             cluster_version: self.state.cluster_version,
         }
@@ -397,7 +400,8 @@ impl Partition {
                     BatchKind::Captured { .. }
                     | BatchKind::Pushed { .. }
                     | BatchKind::Request
-                    | BatchKind::GapNote { .. } => DoubtCode::NotReceived,
+                    | BatchKind::GapNote { .. }
+                    | BatchKind::View => DoubtCode::NotReceived,
                 };
                 let table = self.state.tables.get(&source).map_or("", |table| table);
                 match SuspicionCause::of(&source) {

@@ -25,7 +25,8 @@ const HURRY_MS: i64 = 3_000;
 impl Partition {
     /// Takes what is deleted out of memory, if that is news to the state.
     pub(super) fn notice_deletions(&mut self, now_ms: i64) {
-        let AggregateState { deleted_keys, archive, key_index, retractions, receipts, erasure, .. } = &mut self.state;
+        let AggregateState { deleted_keys, archive, key_index, retractions, receipts, erasure, views, .. } =
+            &mut self.state;
         if deleted_keys.len() == self.deleted_keys.len() {
             return;
         }
@@ -34,6 +35,7 @@ impl Partition {
         key_index.erase(&self.catalog, deleted_keys);
         retractions.erase(&self.catalog, deleted_keys);
         receipts.erase();
+        views.forget_steps();
         if deleted_keys.len() > erasure.keys {
             *erasure = Erasure { keys: deleted_keys.len(), noticed_ms: now_ms, ..Erasure::default() };
         }

@@ -21,7 +21,7 @@ use super::stand_in::no_baseline;
 use super::{KvRead, Partition};
 use crate::state::{OffsetCoverage, ReplayContext};
 
-/// Undo logs may take so many times `archive_memory`.
+/// Undo logs may take so many times `archive_memory`, and so may the archive's tail.
 const UNDO_MEMORY_FACTOR: usize = 2;
 /// Larger ones are of a bulk load.
 const SMALL_CHUNK_BYTES: usize = 16 << 10;
@@ -355,7 +355,7 @@ impl Partition {
         if self.share.is_contended() && chunk.size() > SMALL_CHUNK_BYTES {
             self.sinks[SinkName::Hot as usize].pacer().give_way(self.settings.sink_pause_most);
         }
-        self.state.undo.trim(now_ms, self.settings.archive_memory.bytes() * UNDO_MEMORY_FACTOR);
+        self.trim_recent_rows(now_ms);
         self.state.ledger.settle(&self.state.applied);
         if !is_replay {
             self.mq_offset = chunk.offset().unwrap_or(self.mq_offset);
@@ -363,6 +363,13 @@ impl Partition {
         self.snapshots.counted(chunk.batches.iter().map(|batch| batch.body.len()).sum());
         self.cursor.counted(chunk.id);
         true
+    }
+
+    fn trim_recent_rows(&mut self, now_ms: i64) {
+        let undo_bytes = self.settings.archive_memory.bytes() * UNDO_MEMORY_FACTOR;
+        self.state.undo.trim(now_ms, undo_bytes);
+        self.state.views.trim(undo_bytes);
+        self.state.archive.trim_tail(now_ms, undo_bytes);
     }
 
     /// Is there memory for more rows that wait for their files?

@@ -40,6 +40,7 @@ use std::sync::Arc;
 use holdfast_model::applied::Applied;
 use holdfast_model::block::{Day, MetricTableId};
 use holdfast_model::catalog::Catalog;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::{Epoch, Key, PartitionId};
@@ -325,6 +326,8 @@ impl Partition {
         let mut quality = self.quality_statement();
         // That a metric is new, or keeps only some days, is no trouble.
         quality.missing.retain(|missing| !building.contains_key(&missing.table) && !missing.is_expired());
+        // Its task reports that.
+        quality.missing.retain(|missing| missing.code != DoubtCode::ViewBeingComputed);
         let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,

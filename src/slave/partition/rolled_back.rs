@@ -21,6 +21,8 @@ use crate::state::AggregateState;
 pub(super) struct RolledBack {
     pub names: BTreeSet<BlockKey>,
     fold: Fold,
+    /// The one whose rows the metric counts.
+    pub table: Arc<str>,
     pub source: Arc<str>,
     pub commit: Commit,
 }
@@ -31,8 +33,12 @@ impl RolledBack {
         let id = query.table;
         let table = &catalog.counted_tables().find(|table| table.id == id)?.metric.table;
         let source = catalog.only_source(&table.name).filter(|_| !state.fold.is_stopped(id))?;
-        let (later, mut fold) = (state.undo.after(commit, source, table)?, Fold::new(catalog));
-        for rows in later.negated() {
+        let undone = match table.is_of_view() {
+            true => state.views.back_to(table, commit)?,
+            false => state.undo.after(commit, source, table)?.negated().collect(),
+        };
+        let mut fold = Fold::new(catalog);
+        for rows in undone {
             // The metric lacked a row then, and the record of the present may not say so.
             fold.apply_weighted(table, &rows, Some(&BTreeSet::from([id]))).ok()?;
         }
@@ -50,7 +56,13 @@ impl RolledBack {
         if extremes::review(&mut fold, 0, |_| Day::MAX).values().any(|supply| *supply == Supply::UsedUp) {
             return None;
         }
-        Some(Self { names: names.into_iter().collect(), fold, source: source.into(), commit })
+        Some(Self {
+            names: names.into_iter().collect(),
+            fold,
+            table: table.name.clone(),
+            source: source.into(),
+            commit,
+        })
     }
 
     /// As `Fold::encode`. Blocks that have not changed since are the present ones.
@@ -63,9 +75,11 @@ impl RolledBack {
 }
 
 /// Makes the record of the present one of an earlier commit. That lacks no more than the present does. `undone`: batches or blocks.
-pub(super) fn date_back(record: &mut Record, source: Arc<str>, commit: Commit, undone: usize) {
-    let shown = ShownCommits { reached: commit, whole_from: Some(commit.position) };
-    record.commits = vec![SourceCommits { source, shown }];
+pub(super) fn date_back(record: &mut Record, table: &str, source: Arc<str>, commit: Commit, undone: usize) {
+    record.commits = vec![SourceCommits { source, shown: ShownCommits::only(commit) }];
+    for view in record.views.iter_mut().filter(|view| *view.table == *table) {
+        (view.commit, view.as_of_ms) = (Some(commit), commit.as_of_ms);
+    }
     record.is_rolled_back = undone > 0;
     record.as_of_ms = commit.as_of_ms;
 }

@@ -20,7 +20,7 @@ use thiserror::Error;
 
 use super::snapshot_forms::{
     AWAITED_MARKS, BODY_DIGESTS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending,
-    RowDoubts, Rows, SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, form_of,
+    RowDoubts, Rows, SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, VIEW_TABLES, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -148,6 +148,7 @@ fn sections_of(state: &AggregateState) -> Sections {
     row_doubts.put(&mut sections);
     sections.put(AWAITED_MARKS, &state.marks);
     sections.put(SKIPPED_REQUESTS, &state.skipped);
+    sections.put(VIEW_TABLES, &state.views);
     sections.put(BODY_DIGESTS, &state.receipts.bodies);
     sections
 }
@@ -262,6 +263,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         cluster_version: parts.cluster_version,
         marks: parts.marks,
         skipped: parts.skipped,
+        views: parts.views.without_dropped(catalog),
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

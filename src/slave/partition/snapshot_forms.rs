@@ -36,6 +36,7 @@ use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::{BodyDigests, Receipts};
 use crate::state::skipped_requests::SkippedRequests;
+use crate::state::view_tables::ViewTables;
 
 /// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
 pub(super) const fn form_of(version: ClusterVersion) -> u32 {
@@ -111,6 +112,7 @@ impl RowDoubts {
 pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(40);
 pub(super) const SKIPPED_REQUESTS: SectionTag<SkippedRequests> = SectionTag::required(41);
 pub(super) const BODY_DIGESTS: SectionTag<BodyDigests> = SectionTag::ignorable(42);
+pub(super) const VIEW_TABLES: SectionTag<ViewTables> = SectionTag::required(50);
 
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
@@ -136,6 +138,7 @@ pub(super) struct Parts {
     pub receipts: Receipts,
     pub marks: AwaitedMarks,
     pub skipped: SkippedRequests,
+    pub views: ViewTables,
     pub zones: Option<ZoneLedgerSnapshot>,
     pub row_doubts: RowDoubts,
     pub cluster_version: ClusterVersion,
@@ -202,6 +205,7 @@ impl Parts {
             row_doubts: RowDoubts::default(),
             marks: AwaitedMarks::default(),
             skipped: SkippedRequests::default(),
+            views: ViewTables::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -283,6 +287,7 @@ impl Parts {
         let skipped = sections.take(SKIPPED_REQUESTS)?;
         let mut receipts: Receipts = receipts;
         receipts.bodies = sections.take(BODY_DIGESTS)?;
+        let views = sections.take(VIEW_TABLES)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -299,6 +304,7 @@ impl Parts {
             row_doubts,
             marks,
             skipped,
+            views,
             cluster_version,
         })
     }

@@ -210,7 +210,8 @@ impl Partition {
     /// Which partition keys have changed after the state `known`.
     pub fn changed_keys(&mut self, known: Option<OwnerStateId>) -> Result<OwnerChanges, TierError> {
         let record = self.read_record()?.into();
-        let archive_gaps = self.catalog.tables().iter().flat_map(|table| self.archive_gaps(&table.name)).collect();
+        let archive_gaps =
+            self.catalog.tables().iter().flat_map(|table| self.metric_gaps().archive_gaps(&table.name)).collect();
         let changes = self.state.journal.since(known, (self.epoch, self.blocks_version));
         Ok(OwnerChanges { record, archive_gaps, changes })
     }
@@ -279,8 +280,8 @@ impl Partition {
         self.state_reads += 1;
         let version = Tip::new(self.epoch, (self.blocks_version << EMISSION_BITS) + self.state_reads);
         let mut record = quality.into_record(version, Tip::default());
-        if let Some(RolledBack { source, commit, names, .. }) = earlier {
-            date_back(&mut record, source, commit, names.len());
+        if let Some(RolledBack { table, source, commit, names, .. }) = earlier {
+            date_back(&mut record, &table, source, commit, names.len());
         }
         Ok(SinkRead { record: Some(record.into()), blocks, ..SinkRead::default() })
     }

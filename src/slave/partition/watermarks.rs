@@ -25,8 +25,7 @@ pub struct Watermarks {
 impl Watermarks {
     pub fn new(catalog: &Catalog) -> Self {
         let streams = catalog.tables().iter().map(|table| catalog.streams(&table.name));
-        let takes_exports = catalog.tables().iter().any(|table| table.history.captured_from().is_some());
-        let pushed_ms = (takes_exports || streams.clone().any(|mut all| all.next().is_none())).then_some(0);
+        let pushed_ms = catalog.tables().iter().any(|table| catalog.takes_pushed_rows(&table.name)).then_some(0);
         Self { pushed_ms, former_ms: None, captured_ms: streams.flatten().map(|stream| (stream.clone(), 0)).collect() }
     }
 
@@ -53,7 +52,7 @@ impl Watermarks {
                     *known_ms = at_ms.max(*known_ms);
                 }
             }
-            BatchKind::Retraction { .. } | BatchKind::MqOffsets | BatchKind::GapNote { .. } => {}
+            BatchKind::Retraction { .. } | BatchKind::MqOffsets | BatchKind::GapNote { .. } | BatchKind::View => {}
         }
     }
 

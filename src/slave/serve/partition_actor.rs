@@ -24,6 +24,7 @@ use holdfast_net::control::Directory;
 use holdfast_net::peers::DirectoryWatch;
 use holdfast_rpc::counted_service::ReadCounted;
 use holdfast_rpc::counted_table::CountedTable;
+use holdfast_rpc::listing_service::ReadListing;
 use holdfast_rpc::message::{
     CaughtUp, CopyState, LimitTrim, PushChunk, ReadArchive, ReadChangedKeys, ReadChangesSinceCold, ReadMoment,
     ReadReceipts, ReadState,
@@ -33,6 +34,7 @@ use holdfast_runtime::locks::lock;
 use holdfast_runtime::metrics::Metrics;
 use holdfast_runtime::posted_report::PostedReport;
 use holdfast_tiers::archive::ArchivedRows;
+use holdfast_tiers::archive::listing::PartitionListing;
 use holdfast_tiers::cold::{ChangesSinceCold, Cold};
 use holdfast_tiers::kv::{Kv, seeded};
 use holdfast_tiers::mq::Offset;
@@ -507,6 +509,15 @@ impl Handler<ReadArchive> for PartitionActor {
             Some(commit) => self.current().archived_rows_at(&read.table, commit),
             None => self.current().archived_rows(&read.table),
         }
+    }
+}
+
+impl Handler<ReadListing> for PartitionActor {
+    type Result = Result<PartitionListing, TierError>;
+
+    fn handle(&mut self, read: ReadListing, _: &mut Context<Self>) -> Self::Result {
+        assert_eq!(read.partition, self.parts.partition, "routed to the wrong partition");
+        self.current().listing(&read.query)
     }
 }
 

@@ -24,6 +24,31 @@ impl<'a> MetricGaps<'a> {
         (day < Day::MAX).then(|| (0, self.catalog.calendar().day_start(day).div_euclid(1_000)))
     }
 
+    /// What queries over a table's rows lack, besides the gaps of the record.
+    pub fn archive_gaps(self, table: &str) -> Vec<Doubt> {
+        let mut gaps = self.state.fold.zones.misread_rows(table, self.catalog);
+        let complete_from = self.state.archive.complete_from(table);
+        if complete_from > Day::MIN {
+            gaps.push(Doubt::new(DoubtCode::RowsNotArchived, table).during(self.hours_before(complete_from)));
+        }
+        gaps
+    }
+
+    /// What the maintained views lack, and so their metrics.
+    pub fn view_gaps(self) -> impl Iterator<Item = Doubt> {
+        self.catalog.tables().iter().filter(|table| table.is_of_view()).flat_map(move |table| {
+            let (name, archive) = (&table.name, &self.state.archive);
+            // The task cannot know what these days hold, so it changes them no more.
+            let lost = (archive.complete_from(name) > archive.first_day(name)).then(|| self.archive_gaps(name));
+            self.state.views.doubts(table).into_iter().chain(lost.unwrap_or_default())
+        })
+    }
+
+    /// Does it lack rows that are on their way?
+    pub fn is_building(self, table: &MetricTable) -> bool {
+        self.state.backfill.is_building(table.id) || self.state.views.is_being_computed(&table.metric.table)
+    }
+
     /// What the metrics in force lack of the rows that the partition has counted.
     pub fn missing_history(self) -> impl Iterator<Item = Doubt> {
         let miscut = |table| self.state.fold.zones.missing(table, self.catalog);
@@ -92,7 +117,7 @@ impl<'a> MetricGaps<'a> {
     /// The staged tables that may take effect.
     pub fn ready_tables(self) -> impl Iterator<Item = &'a Arc<MetricTable>> {
         self.catalog.staged_tables().iter().filter(move |table| {
-            let is_computed = !self.state.backfill.is_building(table.id) && !self.state.fold.is_stopped(table.id);
+            let is_computed = !self.is_building(table) && !self.state.fold.is_stopped(table.id);
             is_computed && self.lacks_more(table).is_none()
         })
     }

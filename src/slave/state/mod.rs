@@ -15,6 +15,8 @@ pub mod skipped_requests;
 pub mod staged_changes;
 pub mod undo_log;
 pub mod upserts;
+pub mod view_listing;
+pub mod view_tables;
 mod zone_changes;
 
 use std::cmp::Ordering;
@@ -41,6 +43,7 @@ use holdfast_model::receipt::RowOutcomes;
 use holdfast_model::request_rows::RequestRows;
 use holdfast_model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows, weights};
 use holdfast_model::schema::Table;
+use holdfast_model::view_batch::ViewBatchStep;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
 use receipts::Receipts;
@@ -50,6 +53,7 @@ use thiserror::Error;
 use upserts::upsert_table;
 
 use self::undo_log::UndoLogs;
+use self::view_tables::ViewTables;
 use crate::archive::Archive;
 use crate::archive::backfill::Backfill;
 use crate::archive::refills::Refills;
@@ -95,6 +99,7 @@ pub struct AggregateState {
     pub archive: Archive,
     /// The latest captured ones, with their positions.
     pub undo: UndoLogs,
+    pub views: ViewTables,
     /// What metrics that were defined later still lack of them.
     pub backfill: Backfill,
     /// Extremes that need them again.
@@ -168,6 +173,7 @@ impl AggregateState {
             rows: 0,
             archive: Archive::default(),
             undo: UndoLogs::default(),
+            views: ViewTables::default(),
             backfill: Backfill::default(),
             refills: Refills::default(),
             retractions: Retractions::default(),
@@ -231,7 +237,7 @@ impl AggregateState {
     /// An estimate of the memory held.
     pub fn bytes(&self) -> usize {
         let of_rows = self.archive.bytes() + self.key_index.bytes() + self.retractions.bytes();
-        of_rows + self.fold.bytes() + self.closed.bytes() + self.undo.bytes()
+        of_rows + self.fold.bytes() + self.closed.bytes() + self.undo.bytes() + self.archive.tail_bytes()
     }
 
     /// The names of all published blocks that are whole, and of those that were emptied. To be called after `settle`: what was counted since may have
@@ -250,6 +256,9 @@ impl AggregateState {
         replay: ReplayContext,
     ) -> Result<Option<u64>, CountError> {
         let header = &batch.header;
+        if header.source.is_view() {
+            return self.count_view_step(catalog, batch, replay);
+        }
         match self.compare_generation(catalog, header) {
             Ordering::Less => {
                 self.applied.add(&header.source, FULL_SPAN, header.seen_ms(replay.at_ms));
@@ -306,6 +315,41 @@ impl AggregateState {
         self.undo.counted(catalog, batch, &self.applied);
         self.rows += new;
         Ok(Some(new))
+    }
+
+    /// As `count`, for a batch of a maintained view.
+    fn count_view_step(
+        &mut self,
+        catalog: &Catalog,
+        batch: &Batch,
+        replay: ReplayContext,
+    ) -> Result<Option<u64>, CountError> {
+        let header = &batch.header;
+        let seen = self.applied.get(&header.source).map_or(Position::ZERO, Progress::top);
+        if header.span.to <= seen {
+            return Ok(None);
+        }
+        let damaged = |error| CountError::Damaged { table: header.table.clone(), error };
+        let mut counted = 0;
+        if !catalog.is_dropped(&header.table) {
+            let (step, body) = ViewBatchStep::of_batch(batch).map_err(damaged)?;
+            let table = table_of(catalog, header)?;
+            let follows = step.start == self.views.tip(&table.name);
+            // An earlier owner may have got a batch that is lost now, and shown another chain in the sinks.
+            let is_next = follows && (header.span.to == seen.plus(1) || seen == Position::ZERO && step.end.number == 1);
+            self.is_rewritten |= replay.is_inherited && !is_next;
+            if follows {
+                let encoded = (header.rows > 0).then(|| EncodedRows::new(header, body));
+                if let Some(encoded) = &encoded {
+                    self.keep_rows(table, &encoded.decode(table).map_err(damaged)?, Some(encoded.clone()));
+                }
+                self.views.advance(table, step, encoded);
+                counted = header.rows.into();
+            }
+        }
+        self.applied.add(&header.source, header.span, replay.at_ms);
+        self.rows += counted;
+        Ok(Some(counted))
     }
 
     /// Notes a request whose key was counted with other rows, or one that brings such rows again. `true`: none of it counts.
@@ -405,11 +449,7 @@ impl AggregateState {
 
     fn fold_rows(&mut self, catalog: &Catalog, batch: &Batch, new_part: &NewPart) -> Result<u64, CountError> {
         let header = &batch.header;
-        let table = (catalog.tables().iter()).find(|table| table.name == header.table);
-        let table = table.ok_or_else(|| CountError::UnknownTable { table: header.table.clone() })?;
-        if !table.has_rows(header.schema) {
-            return Err(CountError::OtherSchema { table: header.table.clone() });
-        }
+        let table = table_of(catalog, header)?;
         let rows = decode(table, batch).and_then(|rows| table.check_items(&rows).map(|()| rows));
         let rows = rows.map_err(|error| CountError::Damaged { table: header.table.clone(), error })?;
         if *new_part == NewPart::All {
@@ -443,12 +483,13 @@ impl AggregateState {
     }
 
     /// Changes in `others` that are not counted here. Changes that are declared missing are left out, and so are requests whose keys may be
-    /// forgotten here.
+    /// forgotten here. A view's batches are never waited for: its task makes up for them.
     pub fn missing_from(&self, others: &Applied) -> Vec<(SourceId, Span)> {
         let mut missing = Vec::new();
         for (source, theirs, ours) in self.applied.beside(others) {
             match ours {
                 Some(ours) if ours.covers(theirs) => {}
+                _ if source.is_view() => {}
                 None if self.may_have_forgotten(source, theirs) => {}
                 Some(ours) => {
                     for span in theirs.spans() {
@@ -542,6 +583,12 @@ impl AggregateState {
             self.receipts.note(batch, false, Some(RowOutcomes { new, removed, erased, ..RowOutcomes::default() }));
         }
     }
+}
+
+fn table_of<'a>(catalog: &'a Catalog, header: &BatchHeader) -> Result<&'a Arc<Table>, CountError> {
+    let table = (catalog.tables().iter()).find(|table| table.name == header.table);
+    let table = table.ok_or_else(|| CountError::UnknownTable { table: header.table.clone() })?;
+    if table.has_rows(header.schema) { Ok(table) } else { Err(CountError::OtherSchema { table: header.table.clone() }) }
 }
 
 fn decode(table: &Table, batch: &Batch) -> Result<RecordBatch, CodecError> {

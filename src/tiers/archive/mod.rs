@@ -8,6 +8,7 @@ pub mod encoded_rows;
 pub mod file_bounds;
 pub mod file_service;
 pub mod key_filter;
+pub mod listing;
 pub mod opened_rows;
 pub mod row_filter;
 pub mod rows_file;

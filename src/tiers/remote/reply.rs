@@ -17,6 +17,7 @@ use holdfast_net::row_messages::{self, BatchMeta, BlockMeta, ChunkMeta};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::ArchivedRows;
+use crate::archive::listing::PartitionListing;
 use crate::cache::AnswerId;
 use crate::cold::{ChangesSinceCold, ColdRead, NewerBlocks};
 use crate::kv::{ChunkRead, Head, Snapshot};
@@ -112,6 +113,7 @@ impl Message for Snapshot {
 impl PlainMessage for AnswerId {}
 
 impl PlainMessage for ArchivedRows {}
+impl PlainMessage for PartitionListing {}
 
 impl PlainMessage for SinkHead {
     fn check(&self) -> Result<(), CodecError> {

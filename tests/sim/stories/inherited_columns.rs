@@ -9,12 +9,10 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, new_null_array};
 use arrow::datatypes::Int64Type;
 use holdfast::capture::checkpoint::acks::{AckTracker, CheckpointCandidate};
-use holdfast::capture::join::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
 use holdfast::capture::join::erased_owners::ErasedOwners;
 use holdfast::capture::join::layout::JoinLayout;
 use holdfast::capture::join::left_join::{JoinChanges, JoinSide};
 use holdfast::capture::join::marked_rows::{MarkedRows, RowMark};
-use holdfast::capture::join::memtable::JoinMemtable;
 use holdfast::capture::join::output::{JoinCause, JoinOutput};
 use holdfast::capture::position::LogPlace;
 use holdfast::capture::rows::batch_cutter::{BatchCutter, OutgoingBatch};
@@ -28,6 +26,8 @@ use holdfast::model::id::{Key, SourceId};
 use holdfast::model::position::{Position, Span};
 use holdfast::model::rows::{body_schema, decode_rows, weights};
 use holdfast::model::zone::Tz;
+use holdfast::tiers::join_index::entry::{EntryList, FamilySlot, JoinEntries, JoinEntry, JoinedState};
+use holdfast::tiers::join_index::memtable::JoinMemtable;
 
 use crate::random::Random;
 

@@ -5,8 +5,8 @@
 //!
 //! Invariant: only the columns that the result needs are read and computed. A `with` query is computed once.
 
-mod aggregation;
-mod batch;
+pub(crate) mod aggregation;
+pub(crate) mod batch;
 mod call_state;
 mod frames;
 mod hash_index;
@@ -23,8 +23,8 @@ mod sole_values;
 mod sort;
 mod string_agg;
 mod subquery;
-mod window;
-mod workspace;
+pub(crate) mod window;
+pub(crate) mod workspace;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

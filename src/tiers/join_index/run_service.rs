@@ -11,14 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use holdfast_runtime::byte_budget::ByteReservation;
 
 use super::entry::{EntryList, FamilySlot, JoinEntry};
 use super::folder_service::{RunLease, SourceJoinFiles};
-use super::output::TOO_MANY_CHILDREN;
 use super::run_file::{JoinFileEncoder, JoinFooter, decode_block};
-use crate::checkpoint::NamedRun;
+use super::{NamedRun, RunSizes};
 
 pub struct JoinRun {
     lease: RunLease,
@@ -40,6 +39,16 @@ impl Drop for JoinRun {
 impl JoinRun {
     pub fn of_checkpoint(lease: RunLease) -> Self {
         Self { lease, files: Vec::new(), bytes: 0, is_named: true.into() }
+    }
+
+    /// Makes sure that the disk has all its files.
+    pub async fn fetch(files: &SourceJoinFiles, named: &NamedRun) -> Result<Self> {
+        let mut run = Self::of_checkpoint(files.open(named));
+        for file in 0..named.files {
+            let footer = run.lease.fetch(file).await?;
+            run.add_file(footer);
+        }
+        Ok(run)
     }
 
     /// Without memory for its filter, each lookup reads a block. That costs the same in any run, so large ones give way.
@@ -65,16 +74,17 @@ impl JoinRun {
 pub struct JoinRunWriter {
     run: JoinRun,
     encoder: JoinFileEncoder,
+    sizes: RunSizes,
 }
 
 impl JoinRunWriter {
     pub fn new(files: &SourceJoinFiles, erased: usize) -> Self {
         let run = JoinRun { lease: files.new_run(erased), files: Vec::new(), bytes: 0, is_named: false.into() };
-        Self { run, encoder: JoinFileEncoder::default() }
+        Self { run, encoder: JoinFileEncoder::default(), sizes: files.sizes() }
     }
 
     pub fn push(&mut self, entry: JoinEntry<'_>) -> Result<()> {
-        if self.encoder.push(entry) { self.end_file() } else { Ok(()) }
+        if self.encoder.push(entry, self.sizes) { self.end_file() } else { Ok(()) }
     }
 
     fn end_file(&mut self) -> Result<()> {
@@ -125,19 +135,22 @@ impl JoinRunReader {
         decode_block(&bytes, &mut self.entries)
     }
 
-    pub fn find(&mut self, (slot, hash): (FamilySlot, u128), found: &mut EntryList, most_bytes: usize) -> Result<()> {
+    /// `false`: it has stopped at `most_bytes`.
+    pub fn find(&mut self, (slot, hash): (FamilySlot, u128), found: &mut EntryList, most_bytes: usize) -> Result<bool> {
         let first = self.run.files.partition_point(|(footer, _)| footer.last_slot() < slot);
         for number in first..self.run.files.len() {
             for block in self.run.files[number].0.blocks_of(slot, hash) {
                 self.load(number, block)?;
                 self.entries.in_slot(slot).for_each(|entry| found.push(entry));
-                ensure!(found.bytes() <= most_bytes, TOO_MANY_CHILDREN);
+                if found.bytes() > most_bytes {
+                    return Ok(false);
+                }
             }
             if self.run.files[number].0.last_slot() > slot {
                 break;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// False: that was the last one.
@@ -216,22 +229,30 @@ impl MergedEntries {
         Ok(Self { cursors, row: Vec::new() })
     }
 
+    pub fn has_ended(&self) -> bool {
+        self.cursors.is_empty()
+    }
+
     pub fn next_entry(&mut self) -> Result<Option<JoinEntry<'_>>> {
-        while let Some(first) = self.cursors.peek() {
-            let (slot, mut weight) = (first.slot, 0);
-            first.entry().row.clone_into(&mut self.row);
-            while let Some(mut same) =
-                self.cursors.peek_mut().filter(|it| it.slot == slot && it.entry().row == self.row)
-            {
-                weight += same.entry().weight;
-                if !same.advance()? {
-                    PeekMut::pop(same);
-                }
-            }
+        while let Some(JoinEntry { slot, weight, .. }) = self.next_sum()? {
             if weight != 0 {
                 return Ok(Some(JoinEntry { slot, row: &self.row, weight }));
             }
         }
         Ok(None)
+    }
+
+    /// As `next_entry`, but it also gives those of weight 0.
+    pub fn next_sum(&mut self) -> Result<Option<JoinEntry<'_>>> {
+        let Some(first) = self.cursors.peek() else { return Ok(None) };
+        let (slot, mut weight) = (first.slot, 0);
+        first.entry().row.clone_into(&mut self.row);
+        while let Some(mut same) = self.cursors.peek_mut().filter(|it| it.slot == slot && it.entry().row == self.row) {
+            weight += same.entry().weight;
+            if !same.advance()? {
+                PeekMut::pop(same);
+            }
+        }
+        Ok(Some(JoinEntry { slot, row: &self.row, weight }))
     }
 }

@@ -11,24 +11,30 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::{fs, io};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use bytes::Bytes;
 use holdfast_model::id::{Epoch, PartitionId};
 use holdfast_runtime::byte_budget::{ByteBudget, ByteReservation};
 use holdfast_runtime::locks::lock;
-use holdfast_tiers::archive::file_service::{Compute, OffThread};
-use holdfast_tiers::cold::PartitionFiles;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::run_file::JoinFooter;
-use crate::checkpoint::{JoinRuns, NamedRun};
+use super::{JoinRuns, NamedRun, RunSizes};
+use crate::archive::file_service::{Compute, OffThread};
+use crate::cold::PartitionFiles;
 
-/// No table can have this name. Names in it have no hyphen, or slaves would take them for their own.
+/// No table can have these names. Names in them have no hyphen, or slaves would take them for their own.
 pub const JOIN_FOLDER: &str = "join-index";
+pub const VIEW_FOLDER: &str = "view-index";
+/// In place of the random part of a name.
+const MANIFEST: &str = "manifest";
 /// Every cluster has this partition.
 const HOME: PartitionId = PartitionId(0);
 
-/// One for a process.
+/// A process has one for its sources, and one for its views.
 pub struct JoinFolder {
+    name: &'static str,
+    sizes: RunSizes,
     path: PathBuf,
     cold: Arc<dyn PartitionFiles>,
     /// For small runs, and for large ones.
@@ -60,18 +66,24 @@ impl JoinFile {
     }
 }
 
-fn in_cold(name: &str) -> Arc<str> {
-    format!("{JOIN_FOLDER}/{name}").into()
-}
-
 fn file_names(runs: &JoinRuns) -> BTreeSet<String> {
     runs.values().flatten().flat_map(|run| (0..run.files).map(|file| format!("{}.{file}", run.name))).collect()
 }
 
 impl JoinFolder {
-    pub fn new(data: &Path, cold: Arc<dyn PartitionFiles>, filter_bytes: usize) -> Arc<Self> {
+    pub fn new(
+        data: &Path,
+        name: &'static str,
+        sizes: RunSizes,
+        cold: Arc<dyn PartitionFiles>,
+        filter_bytes: usize,
+    ) -> Arc<Self> {
         let filter_memory = [1, 2].map(|thirds| ByteBudget::new(filter_bytes / 3 * thirds));
-        Arc::new(Self { path: data.join(JOIN_FOLDER), cold, filter_memory, leased: Mutex::default() })
+        Arc::new(Self { name, sizes, path: data.join(name), cold, filter_memory, leased: Mutex::default() })
+    }
+
+    fn in_cold(&self, file: &str) -> Arc<str> {
+        format!("{}/{file}", self.name).into()
     }
 
     pub fn of_source(self: &Arc<Self>, source: &str, epoch: Epoch) -> SourceJoinFiles {
@@ -103,13 +115,13 @@ impl JoinFolder {
     async fn remove_copies(&self, chosen: impl Fn(&JoinFile) -> bool) -> Result<Vec<JoinFile>> {
         let (gone, kept): (Vec<_>, _) = self.copies().await?.into_iter().partition(chosen);
         if !gone.is_empty() {
-            self.cold.remove_files(HOME, gone.iter().map(|file| in_cold(&file.name)).collect()).await?;
+            self.cold.remove_files(HOME, gone.iter().map(|file| self.in_cold(&file.name)).collect()).await?;
         }
         Ok(kept)
     }
 
     async fn copies(&self) -> Result<Vec<JoinFile>> {
-        let names = self.cold.files(HOME, JOIN_FOLDER.into()).await?;
+        let names = self.cold.files(HOME, self.name.into()).await?;
         Ok(names.iter().filter_map(|name| JoinFile::parse(name.rsplit('/').next()?)).collect())
     }
 
@@ -120,17 +132,15 @@ impl JoinFolder {
         self.remove_copies(|file| file.is_of(&sources)).await.map(drop)
     }
 
-    /// Fails while a file may have one of the `erased` keys. The sources that join, some of them here, rewrite their own.
-    pub async fn erase(self: &Arc<Self>, erased: usize, joining: Vec<Arc<str>>, here: Vec<Arc<str>>) -> Result<()> {
+    /// `false`: a file may still have one of the `erased` keys. The sources that join, some of them here, rewrite their own.
+    pub async fn erase(self: &Arc<Self>, erased: usize, joining: Vec<Arc<str>>, here: Vec<Arc<str>>) -> Result<bool> {
         let local = self.remove_local(move |file| file.erased < erased && !file.is_of(&here)).await?;
         let copies = self.remove_copies(|file| file.erased < erased && !file.is_of(&joining)).await?;
-        let is_done = local.iter().chain(&copies).all(|file| file.erased >= erased);
-        ensure!(is_done, "its source rewrites it while it follows the database");
-        Ok(())
+        Ok(local.iter().chain(&copies).all(|file| file.erased >= erased))
     }
 }
 
-/// Those of one source, under one assignment.
+/// Those of one source or view, under one assignment.
 #[derive(Clone)]
 pub struct SourceJoinFiles {
     folder: Arc<JoinFolder>,
@@ -147,6 +157,10 @@ pub struct RunLease {
 }
 
 impl SourceJoinFiles {
+    pub fn sizes(&self) -> RunSizes {
+        self.folder.sizes
+    }
+
     pub fn new_run(&self, erased: usize) -> RunLease {
         // A source may start several times under one epoch, so a counter would repeat.
         self.lease(&format!("{}.{}.{erased}.{:x}", self.source, self.epoch, RandomState::new().hash_one(())))
@@ -170,9 +184,24 @@ impl SourceJoinFiles {
         for name in missing {
             let path = self.folder.path.join(&name);
             let bytes = OffThread.run(move || fs::read(path)).await?;
-            self.folder.cold.put_file(HOME, in_cold(&name), bytes.into()).await?;
+            self.folder.cold.put_file(HOME, self.folder.in_cold(&name), bytes.into()).await?;
         }
         Ok(())
+    }
+
+    /// For a checkpoint that the masters do not keep. `number`: above those of this epoch's earlier ones.
+    pub async fn put_manifest(&self, erased: usize, number: u64, bytes: Bytes) -> Result<NamedRun> {
+        let name = format!("{}.{}.{erased}.{MANIFEST}{number:012}", self.source, self.epoch);
+        self.folder.cold.put_file(HOME, self.folder.in_cold(&format!("{name}.0")), bytes).await?;
+        Ok(NamedRun { name, files: 1 })
+    }
+
+    pub async fn last_manifest(&self) -> Result<Option<Bytes>> {
+        let copies = self.folder.copies().await?;
+        let own = copies.iter().filter(|file| file.source == self.source);
+        let numbered = own.filter_map(|file| Some((file.epoch, file.name.split_once(MANIFEST)?.1, &file.name)));
+        let Some((.., name)) = numbered.max() else { return Ok(None) };
+        Ok(self.folder.cold.file(HOME, self.folder.in_cold(name)).await?)
     }
 
     fn outdated_by(&self, saved: &JoinRuns) -> impl Fn(&JoinFile) -> bool + use<> {
@@ -215,7 +244,8 @@ impl RunLease {
 
     /// Makes sure that the disk has the file, undamaged.
     pub async fn fetch(&self, file: usize) -> Result<JoinFooter> {
-        let (path, name, lease) = (self.path(file), in_cold(&format!("{}.{file}", self.name)), self.clone());
+        let (path, name, lease) =
+            (self.path(file), self.folder.in_cold(&format!("{}.{file}", self.name)), self.clone());
         if let Ok(footer) = OffThread.run(move || JoinFooter::of_file(&fs::read(path)?)).await {
             return Ok(footer);
         }

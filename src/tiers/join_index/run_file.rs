@@ -10,16 +10,14 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use bytes::Buf;
 use holdfast_model::codec;
-use holdfast_tiers::archive::key_filter::KeyFilter;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::RunSizes;
 use super::entry::{EntryList, FamilySlot, JoinEntry};
+use crate::archive::key_filter::KeyFilter;
 
 const WHAT: &str = "a file of a join's index";
-/// Before compression. A lookup decodes a whole block.
-const BLOCK_BYTES: usize = if cfg!(test) { 200 } else { 8 << 10 };
-const FILE_BYTES: usize = if cfg!(test) { 1_000 } else { 8 << 20 };
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct JoinFooter {
@@ -89,7 +87,7 @@ pub struct JoinFileEncoder {
 
 impl JoinFileEncoder {
     /// Is the file full?
-    pub fn push(&mut self, JoinEntry { slot, row, weight }: JoinEntry<'_>) -> bool {
+    pub fn push(&mut self, JoinEntry { slot, row, weight }: JoinEntry<'_>, sizes: RunSizes) -> bool {
         if self.slots.last() != Some(&slot) {
             self.slots.push(slot);
         }
@@ -97,10 +95,10 @@ impl JoinFileEncoder {
         self.block.extend_from_slice(&weight.to_le_bytes());
         self.block.extend_from_slice(&(row.len() as u32).to_le_bytes());
         self.block.extend_from_slice(row);
-        if self.block.len() >= BLOCK_BYTES {
+        if self.block.len() >= sizes.block_bytes {
             self.end_block();
         }
-        self.bytes.len() >= FILE_BYTES
+        self.bytes.len() >= sizes.file_bytes
     }
 
     fn end_block(&mut self) {

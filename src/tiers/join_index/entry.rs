@@ -141,6 +141,11 @@ impl EntryList {
         self.bytes.clear();
     }
 
+    pub fn retain(&mut self, keeps: impl Fn(JoinEntry<'_>) -> bool) {
+        let Self { heads, bytes } = self;
+        heads.retain(|head| keeps(JoinEntry { slot: head.slot, row: head.row(bytes), weight: head.weight }));
+    }
+
     /// Sorts the entries, and adds up equal ones.
     pub fn consolidate(&mut self) {
         let Self { heads, bytes } = self;

@@ -35,4 +35,5 @@ mod tiers;
 mod tokens;
 mod transactions;
 mod truth;
+mod views;
 mod world;

@@ -13,6 +13,7 @@ use holdfast::gate::partition::committer;
 use holdfast::model::applied::Applied;
 use holdfast::model::batch::Chunk;
 use holdfast::model::block::{BlockKey, StoredBlock};
+use holdfast::model::catalog::Catalog;
 use holdfast::model::id::{PartitionId, Tip};
 use holdfast::model::rows::{Compression, encode_rows};
 use holdfast::model::window::Calendar;
@@ -84,6 +85,8 @@ pub struct Tiers {
     pub hot: MemoryHot,
     pub cache: MemoryCache,
     pub cold: ParquetStore,
+    /// Of the files in cold.
+    catalog: Arc<Catalog>,
     /// One for all slaves. That one slave cannot read what waits on another is like a file that is missing for a while.
     spool: Spool,
     up: [bool; TIERS.len()],
@@ -108,6 +111,7 @@ impl Tiers {
             hot: MemoryHot::new(PARTITIONS),
             cache: MemoryCache::new(PARTITIONS, cache_bytes),
             cold: empty_cold(),
+            catalog: shop::larger_catalog(),
             spool: Spool::in_memory(SpoolLimits { waiting: spool_bytes, cached: 0 }),
             up: [true; TIERS.len()],
             slowness: [1; TIERS.len()],
@@ -115,6 +119,11 @@ impl Tiers {
             read_bytes,
             kv_read_bytes,
         }
+    }
+
+    /// For other tables than the shop's.
+    pub fn of_catalog(self, catalog: Arc<Catalog>) -> Self {
+        Self { cold: ParquetStore::in_memory(PARTITIONS, &catalog), catalog, ..self }
     }
 
     pub fn is_up(&self, tier: Tier) -> bool {
@@ -232,7 +241,7 @@ impl Tiers {
     /// As a slave does it. `is_reached`: cold answers.
     pub fn run_file_task(&self, partition: PartitionId, task: FileTask, is_reached: bool) -> Reply {
         let store: &dyn PartitionFiles = if is_reached { &self.cold } else { &Unreached };
-        let (store, catalog) = (&self.spool.before(store), &shop::larger_catalog());
+        let (store, catalog) = (&self.spool.before(store), &self.catalog);
         let result = now(file_task_service::run(&FileAccess { store, partition, catalog, compute: &AtOnce }, task));
         Reply::Slave(events::Input::File(result))
     }
@@ -245,11 +254,11 @@ impl Tiers {
     /// The rows of a file in the archive, even while cold is down.
     pub fn archived(&self, partition: PartitionId, table: &str, name: &Arc<str>) -> Result<RecordBatch, FileError> {
         let store = &self.spool.before(&self.cold);
-        now(file_service::read((store, partition), &shop::larger_catalog(), (table, name.clone()), &AtOnce))
+        now(file_service::read((store, partition), &self.catalog, (table, name.clone()), &AtOnce))
     }
 
     pub fn closed_states(&self, partition: PartitionId, reader: StateReader) -> Result<ReadStates, FileError> {
-        let (store, catalog) = (&self.spool.before(&self.cold), &shop::larger_catalog());
+        let (store, catalog) = (&self.spool.before(&self.cold), &self.catalog);
         now(state_service::read_next(&FileAccess { store, partition, catalog, compute: &AtOnce }, reader))
     }
 
@@ -270,7 +279,7 @@ impl Tiers {
     /// What the copy of a partition's snapshot has counted, and up to which chunk.
     pub fn copied(&self, partition: PartitionId) -> (Applied, Tip) {
         let copy = now(snapshot_service::newer((&self.cold, partition), None)).expect("it is in memory");
-        let state = copy.and_then(|copy| snapshot::decode(&shop::larger_catalog(), &copy.state).ok());
+        let state = copy.and_then(|copy| snapshot::decode(&self.catalog, &copy.state).ok());
         state.map(|(position, _, _, state)| (state.applied, position.last)).unwrap_or_default()
     }
 

@@ -94,6 +94,7 @@ impl TileConfig {
         let has_lines = |series: &MeasureNames| matches!(series, MeasureNames::Several(_)) || self.by.is_some();
         self.series.as_ref().is_some_and(has_lines)
             || self.rows.as_deref().is_some_and(|name| !has_time(name))
+            || self.cohorts.is_some() && self.by.is_some()
             || self.table.is_some()
             || self.section.is_some()
             || self.order.is_some()

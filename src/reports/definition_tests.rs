@@ -43,6 +43,7 @@ fn a_tile_with_a_key_that_would_be_ignored_or_mislead_is_refused_at_its_place() 
         ("series = []", "1 to 8 measures"),
         ("series = 'sold.n', span = 'next_week'", "`span` is"),
         ("cohorts = 'sold.n'", "count(distinct"),
+        ("cohorts = 'sold.n', by = 'kind'", "a group with dates"),
         ("funnel = ['sold.n', 'sold.price']", "several currencies"),
         ("rows = 'sales', columns = ['byer']", "did you mean 'buyer'"),
         ("rows = 'sales', columns = ['buyer'], order = '-price'", "cannot name 'price'"),

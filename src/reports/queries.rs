@@ -134,8 +134,11 @@ impl TileQueries {
             TileKind::Groups { limit, .. } => {
                 totals.map(|it| self.own(TileQuery::Groups(it.by(&by), *limit))).collect()
             }
-            TileKind::Cohorts(measure) => {
-                vec![self.own(TileQuery::Other(cohorts(measure, scope), QueryTraits::of(measure)))]
+            TileKind::Cohorts { measure, first_month } => {
+                let select = first_month
+                    .as_ref()
+                    .map_or_else(|| cohorts(measure, scope), |by| stored_cohorts(measure, by, scope));
+                vec![self.own(TileQuery::Other(select, QueryTraits::of(measure)))]
             }
             TileKind::Rows { source, columns, page } => {
                 let list = RowList { source, columns, currency: None, offset: page.offset, limit: page.limit, catalog };
@@ -192,6 +195,20 @@ pub fn cohort_months(period: &Period) -> Vec<Day> {
     let mut months: Vec<_> = months.take(COHORT_MONTHS).collect();
     months.reverse();
     months
+}
+
+/// As `cohorts`, of rows that have their first month. So it reads only the months that are shown.
+fn stored_cohorts(measure: &Measure, first_month: &str, scope: &RequestScope) -> SqlSelect {
+    let period = &scope.period;
+    let (start, end) = (cohort_months(period)[0], period.spans[AFTER].end);
+    let select = MeasureSelect::new(&[measure], period.unit, period.times_of(start..end));
+    let day = |day: Day| builder::text(&text::day(day));
+    let months = [column(first_month), select.time()].map(|time| time.truncated("month").day());
+    let columns = months.into_iter().chain([select.value(&measure.formula, None)]).collect();
+    let read: Vec<_> = [first_month].into_iter().chain(scope.filtered_columns()).collect();
+    let conditions =
+        [select.time().at_least(day(start)), select.time().below(day(end))].into_iter().chain(select.conditions());
+    numbered(columns, select.relation(&read)).filter(conditions.chain(scope.conditions())).group_by([0, 1])
 }
 
 /// For each first month and each later one, how many there are. It needs all history to know a first month.

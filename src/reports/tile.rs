@@ -43,7 +43,11 @@ pub enum TileKind {
         page: TilePage,
     },
     Funnel(Vec<Arc<Measure>>),
-    Cohorts(Arc<Measure>),
+    Cohorts {
+        measure: Arc<Measure>,
+        /// The group with each row's first month. Without it, that is found in all rows.
+        first_month: Option<String>,
+    },
     Rows {
         source: Arc<MeasureSource>,
         columns: Vec<String>,
@@ -143,7 +147,7 @@ impl TileKind {
     /// Without a goal.
     pub fn measures(&self) -> &[Arc<Measure>] {
         match self {
-            Self::Figure { measure, .. } | Self::Groups { measure, .. } | Self::Cohorts(measure) => {
+            Self::Figure { measure, .. } | Self::Groups { measure, .. } | Self::Cohorts { measure, .. } => {
                 std::slice::from_ref(measure)
             }
             Self::Series { measures, .. } | Self::Table { measures, .. } | Self::Funnel(measures) => measures,
@@ -153,7 +157,7 @@ impl TileKind {
 
     fn measures_mut(&mut self) -> &mut [Arc<Measure>] {
         match self {
-            Self::Figure { measure, .. } | Self::Groups { measure, .. } | Self::Cohorts(measure) => {
+            Self::Figure { measure, .. } | Self::Groups { measure, .. } | Self::Cohorts { measure, .. } => {
                 std::slice::from_mut(measure)
             }
             Self::Series { measures, .. } | Self::Table { measures, .. } | Self::Funnel(measures) => measures,

@@ -57,13 +57,14 @@ fn check_keys(config: &TileConfig) -> Result<(), String> {
         (named + listed + series.iter().count() + section.iter().count() != 1, KINDS),
         (is_grouped && by.is_none(), "a breakdown or a ranking needs `by`"),
         (
-            by.is_some() && !is_grouped && series.is_none() && table.is_none(),
-            "only a breakdown, a ranking, a series and a table have `by`",
+            by.is_some() && !is_grouped && series.is_none() && table.is_none() && cohorts.is_none(),
+            "only a breakdown, a ranking, a series, a table and cohorts have `by`",
         ),
         (
             by.is_some() && series.as_ref().is_some_and(|it| it.all().len() > 1),
             "a series has a line for each of several measures, or for each group of `by`, but not both",
         ),
+        (limit.is_some() && cohorts.is_some(), "cohorts have no `limit`"),
         (columns.is_some() != rows.is_some(), "rows need `columns`, and no other tile has them"),
         (limit.is_some() && by.is_none() && rows.is_none(), "only rows and a tile with `by` have a `limit`"),
         (order.is_some() && table.is_none() && rows.is_none(), "only a table and rows have an `order`"),
@@ -95,6 +96,7 @@ fn kind(config: &TileConfig, measures: &Measures, catalog: &Catalog) -> Result<T
     }
     match config {
         TileConfig { funnel: Some(names), .. } => steps(each(names, measures)?),
+        TileConfig { cohorts: Some(name), by: Some(by), .. } => stored_cohorts_of(measure(name, measures)?, by),
         TileConfig { cohorts: Some(name), .. } => cohorts_of(measure(name, measures)?),
         TileConfig { rows: Some(name), columns: Some(columns), .. } => rows_of(name, columns, page, catalog),
         _ => Ok(TileKind::Section),
@@ -174,9 +176,23 @@ fn steps(measures: Vec<Arc<Measure>>) -> Result<TileKind, String> {
 fn cohorts_of(measure: Arc<Measure>) -> Result<TileKind, String> {
     let is_distinct = matches!(&measure.formula, Formula::Part(part) if part.function == PartFunction::CountDistinct && !part.looks_back());
     match is_distinct && measure.has_grain(WindowKind::Month) {
-        true => Ok(TileKind::Cohorts(measure)),
+        true => Ok(TileKind::Cohorts { measure, first_month: None }),
         false => Err(format!(
             "cohorts need a measure such as count(distinct buyer_id), by the month; {} is none",
+            measure.name
+        )),
+    }
+}
+
+fn stored_cohorts_of(measure: Arc<Measure>, by: &str) -> Result<TileKind, String> {
+    let first_month = shared_column(std::slice::from_ref(&measure), by)?;
+    let is_time =
+        measure.dimension(by).is_some_and(|it| matches!(it.data_type, DataType::Timestamp(..) | DataType::Date32));
+    let is_count = matches!(&measure.formula, Formula::Part(part) if matches!(part.function, PartFunction::Count | PartFunction::CountDistinct) && !part.looks_back());
+    match is_time && is_count && measure.has_grain(WindowKind::Month) {
+        true => Ok(TileKind::Cohorts { measure, first_month: Some(first_month) }),
+        false => Err(format!(
+            "cohorts with `by` need a count by the month, and a group with dates or times; {} and '{by}' are not",
             measure.name
         )),
     }

@@ -50,7 +50,7 @@ impl TileMaker<'_> {
             TileKind::Groups { .. } => ("breakdown", first),
             TileKind::Table { .. } => ("table", None),
             TileKind::Funnel(_) => ("funnel", None),
-            TileKind::Cohorts(_) => ("cohorts", first),
+            TileKind::Cohorts { .. } => ("cohorts", first),
             TileKind::Rows { .. } => ("rows", None),
             TileKind::Section => ("section", None),
         };
@@ -100,7 +100,7 @@ impl TileMaker<'_> {
             TileKind::Refused { reason, .. } => return Err(QueryError::Value(reason.clone())),
             TileKind::Section => TileContent::Section {},
             TileKind::Groups { limit, .. } => self.groups(&measured[0], *limit, &mut quality)?,
-            TileKind::Cohorts(_) => Self::cohorts(&answers[0].rows, period),
+            TileKind::Cohorts { .. } => Self::cohorts(&answers[0].rows, period),
             TileKind::Rows { source, columns, page } => {
                 let list = RowList {
                     source,

@@ -47,6 +47,7 @@ mod lost_pushes;
 mod lost_values;
 mod lying_store;
 mod made_files;
+mod maintained_views;
 mod manual;
 mod memory_budget;
 mod merchants;

@@ -100,6 +100,7 @@ enum Command {
     ConfirmRows(confirm_rows::ConfirmRowsArgs),
     Source(operate::SourceArgs),
     Verify(verify::VerifyArgs),
+    Prove(init::prove::ProveArgs),
     Master(operate::MasterArgs),
     #[command(subcommand)]
     Config(config::ConfigArgs),
@@ -142,6 +143,7 @@ pub fn run(build: &'static str) -> ExitCode {
         Command::Master(master) => client::block_on(master.run()),
         Command::Source(source) => client::block_on(source.run()),
         Command::Verify(verify) => client::block_on(verify.run()),
+        Command::Prove(prove) => client::block_on(prove.run()),
         Command::Config(config) => config.run(),
         Command::Doctor(doctor) => client::block_on(doctor.run()),
         Command::Bench(_) => bench::Bench::run(),

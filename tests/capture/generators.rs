@@ -102,3 +102,9 @@ fn consistent_answers_over_inherited_columns_equal_postgres_at_a_commit() {
 fn pgbench_has_one_sum_through_kills_and_promotions() {
     passes_on_postgres("postgres18", "sources.pgbench", &["failures", "--rounds=1"], "all is equal");
 }
+
+#[test]
+fn a_shops_own_reports_become_dashboards_that_equal_the_database() {
+    passes_on(&[Kind::MariaDb], "sources.reports", &[], "all reports equal the database");
+    passes_on_postgres("postgres18", "sources.reports", &[], "all reports equal the database");
+}

@@ -19,6 +19,12 @@ const OTHER_WORDS: &str = "void voided rejected declined denied unavailable expi
 const QUALIFYING_PARTS: &str = "partial request refund return deliver ship reversal";
 const CANCELLED_FLAGS: &str = "cancelled canceled void voided deleted test";
 
+/// Parts of the labels of numbers that mean no sale, beside those of cancelled ones.
+const UNPAID_PARTS: &str = "unpaid awaitingpayment 待付款 未付款 待支付 未支付 关闭 无效";
+/// Parts of statuses with which a sale has been made.
+const SOLD_PARTS: &str = "paid complet confirm ship deliver dispatch fulfil settl captur succe process accept approv invoic done \
+    finish refund return bezahlt versand 已付 已支付 发货 完成";
+
 /// Is it the status of the sale itself, and not of its parcel or its e-mail?
 pub fn is_sale_status(table: &TableSurvey, column: &SurveyedColumn) -> bool {
     let mut words = words(&column.name);
@@ -40,9 +46,10 @@ fn is_status(table: &TableSurvey, column: &SurveyedColumn) -> bool {
             && !table.columns.iter().any(|other| is_sale_status(table, other))
 }
 
-/// Would its values tell which rows are sales?
+/// Would its values tell which rows are sales, or what their amounts mean?
 pub fn needs_values(table: &TableSurvey, column: &SurveyedColumn) -> bool {
-    column.kind == Ok(ColumnType::Text) && (is_status(table, column) || meaning::is_row_type(&column.name))
+    column.kind == Ok(ColumnType::Text)
+        && (is_status(table, column) || meaning::is_row_type(&column.name) || meaning::currency(&column.name).is_some())
 }
 
 /// Then a row is made before the sale, and its time of completion is that of the sale.
@@ -56,6 +63,15 @@ fn is_cancelled(status: &str) -> bool {
     (part(USUAL_PARTS, &lower).is_some() || has_word) && part(QUALIFYING_PARTS, &lower).is_none()
 }
 
+pub fn is_unsold(label: &str) -> bool {
+    is_cancelled(label) || part(UNPAID_PARTS, &squashed(label)).is_some()
+}
+
+/// Do rows with this status count, though it does not say that they were sold?
+pub fn is_unclear(status: &str) -> bool {
+    !is_cancelled(status) && (part(SOLD_PARTS, &squashed(status)).is_none() || is_unsold(status))
+}
+
 /// What the column's value is in rows that count. `name`: the column in SQL.
 pub fn condition(table: &TableSurvey, column: &SurveyedColumn, name: &str) -> Option<String> {
     let mut words = words(&column.name);
@@ -65,8 +81,15 @@ pub fn condition(table: &TableSurvey, column: &SurveyedColumn, name: &str) -> Op
     // An order that is resumed may keep the time of its cancellation.
     let status_decides =
         || word != "deleted" && table.columns.iter().any(|it| has_text(it) && is_sale_status(table, it));
+    if let Some(unsold) = &column.unsold {
+        let is_sold =
+            format!("{name} not in ({})", unsold.numbers.iter().map(i64::to_string).collect::<Vec<_>>().join(", "));
+        return Some(if column.may_be_null { format!("({name} is null or {is_sold})") } else { is_sold });
+    }
     match column.kind {
         Ok(ColumnType::Text) if is_status(table, column) => status_condition(column, name),
+        Ok(ColumnType::Bool) if word == "valid" => Some(format!("coalesce({name}, true)")),
+        Ok(ColumnType::Bool) if is_flag => Some(format!("not coalesce({name}, false)")),
         Ok(ColumnType::Int) if word == "valid" => Some(format!("coalesce({name}, 1) <> 0")),
         Ok(ColumnType::Int) if is_flag => Some(format!("coalesce({name}, 0) = 0")),
         Ok(ColumnType::Text) if is_flag => {
@@ -99,7 +122,9 @@ fn status_condition(column: &SurveyedColumn, name: &str) -> Option<String> {
 pub fn described(table: &TableSurvey, column: &SurveyedColumn, label: &str) -> Option<String> {
     let condition = condition(table, column, label)?;
     if column.kind != Ok(ColumnType::Text) || !is_status(table, column) {
-        return Some(condition);
+        return Some(
+            column.unsold.as_ref().map_or(condition.clone(), |unsold| format!("{condition}, {}", unsold.reason)),
+        );
     }
     let (left_out, kept): (Vec<&String>, Vec<&String>) = column.values.iter().partition(|it| is_cancelled(it));
     let usual = (!column.has_all_values).then(|| format!("like {}", USUAL_PARTS.replace(' ', ", ")));

@@ -11,9 +11,9 @@ use crate::ingest_file::listed;
 
 pub struct CollatedColumn {
     /// With its table's.
-    name: String,
-    collation: String,
-    is_merchant: bool,
+    pub name: String,
+    pub collation: String,
+    pub is_merchant: bool,
 }
 
 /// `declared`: the database's columns, each with its collation.

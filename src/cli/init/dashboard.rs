@@ -39,8 +39,11 @@ const SALES: RowKind = RowKind {
     average: ("average_sale", ("Average sale", "平均每笔金额")),
 };
 
+const UNCONFIRMED: Wording =
+    ("Unconfirmed: what counts as revenue here is a guess", "未确认：此处销售额的定义是推测的");
+
 /// Empty if no table has a metric.
-pub fn sections(tables: &[TableProposal]) -> String {
+pub fn sections(tables: &[TableProposal], is_unconfirmed: bool) -> String {
     let Some(sales) = tables.iter().find(|table| table.has_metric()) else { return String::new() };
     let (kind, has_revenue) = (row_kind(sales), !summed_amounts(sales).is_empty());
     let (main, figures) = match has_revenue {
@@ -64,15 +67,22 @@ pub fn sections(tables: &[TableProposal]) -> String {
         text.extend((!keys.is_empty()).then(|| format!("\n[dimension.{merchant}]\n{keys}")));
         tiles.push(format!("ranking = \"{main}\", by = {}, limit = 10", string(merchant)));
     }
-    text.push_str("\n[[dashboard]]\n");
+    text + &overview(&tiles, statuses.get(1..).unwrap_or_default(), is_unconfirmed)
+}
+
+/// `why`: further columns that may explain a change.
+pub fn overview(tiles: &[String], why: &[&String], is_unconfirmed: bool) -> String {
+    let mut text = "\n[[dashboard]]\n".to_owned();
     text.push_str(&setting("name", string("overview"), "Shown at /dashboard."));
     text.push_str("title = { en = \"Sales overview\", zh = \"销售概览\" }\n");
-    text.extend((statuses.len() > 1).then(|| format!("why = {}\n", list(&statuses[1..]))));
-    let tiles: String = tiles.iter().map(|tile| format!("  {{ {tile} }},\n")).collect();
+    text.extend((!why.is_empty()).then(|| format!("why = {}\n", list(why))));
+    let (en, zh) = UNCONFIRMED;
+    let warning = is_unconfirmed.then(|| format!("section = {{ en = \"{en}\", zh = \"{zh}\" }}"));
+    let tiles: String = warning.iter().chain(tiles).map(|tile| format!("  {{ {tile} }},\n")).collect();
     format!("{text}tiles = [\n{tiles}]\n")
 }
 
-fn label((en, zh): Wording) -> String {
+pub fn label((en, zh): Wording) -> String {
     format!("label = {{ en = \"{en}\", zh = \"{zh}\" }}\n")
 }
 
@@ -97,18 +107,22 @@ fn summed_numbers(table: &TableProposal) -> Vec<&ProposedColumn> {
     table.columns.iter().filter(is_summed).collect()
 }
 
+/// A quantity, or the fraction that is taken off.
+fn is_multiplier(table: &TableProposal, column: &ProposedColumn) -> bool {
+    meaning::quantity(&column.name).is_some() || table.discount.as_ref() == Some(&column.from)
+}
+
 /// Beside a currency, they could be taken for exchange rates.
 fn fractional_quantities(sales: &TableProposal) -> Vec<&str> {
     let has_currency = currency(sales).or(found_currency(sales, &Money::default())).is_some();
-    let is_meant = |it: &&ProposedColumn| it.kind != ColumnType::Int && meaning::quantity(&it.name).is_some();
+    let is_meant = |it: &&ProposedColumn| it.kind != ColumnType::Int && is_multiplier(sales, it);
     summed_numbers(sales).into_iter().filter(|it| has_currency && is_meant(it)).map(|it| it.name.as_str()).collect()
 }
 
 /// The columns of the metric's sum that are money: all numbers but a quantity.
 fn summed_amounts(table: &TableProposal) -> Vec<&ProposedColumn> {
     let (argument, _) = aggregate(table, 1).unwrap_or_default();
-    let numbers: Vec<_> =
-        summed_numbers(table).into_iter().filter(|it| meaning::quantity(&it.name).is_none()).collect();
+    let numbers: Vec<_> = summed_numbers(table).into_iter().filter(|it| !is_multiplier(table, it)).collect();
     // Of a product only one factor is money. The others count something, such as nights.
     let is_named_as_money = |it: &&ProposedColumn| is_cents(it) || meaning::price(&it.name).is_some();
     let is_product = argument.contains('*') && !argument.contains(['+', '-']) && numbers.iter().any(is_named_as_money);
@@ -241,7 +255,7 @@ fn row_kind(sales: &TableProposal) -> &'static RowKind {
     }
 }
 
-fn merchant_wording(column: &str) -> Option<Wording> {
+pub fn merchant_wording(column: &str) -> Option<Wording> {
     let has = |parts| meaning::part(parts, column).is_some();
     meaning::merchant(column)?;
     let known = [("seller vendor", ("Seller", "卖家")), ("shop store", ("Store", "店铺"))];

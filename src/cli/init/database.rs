@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::open_source;
@@ -13,13 +14,15 @@ use holdfast_config::{Loaded, Secret};
 use holdfast_runtime::clock::Clock;
 
 use super::address::DatabaseAddress;
+use super::evidence::EvidenceReader;
 use super::proposal::{ColumnChoices, TableProposal, means};
+use super::sales_query::SalesQuery;
 use super::schema::ShopSchema;
-use super::shop::ShopProposal;
+use super::server_zone::ServerZone;
+use super::shop::{ShopProposal, likely_tables};
 use super::survey::TableSurvey;
 use super::{cancelled, meaning, spare};
 use crate::failure::{CommandFailure, Exit};
-use crate::ingest_file::listed;
 
 pub const PASSWORD_VARIABLE: &str = "HOLDFAST_DB_PASSWORD";
 
@@ -62,6 +65,20 @@ impl CaptureAccess {
         let settings = serde_json::from_value(settings).expect("it has all keys without a default");
         let settings = SourceSettings { tls, tls_roots, ..settings };
         Ok(Self { settings, secret, password, is_in_address, database })
+    }
+
+    /// Of a configuration in this folder.
+    pub fn of_source(source: &SourceSettings, folder: &Path) -> Result<Self, CommandFailure> {
+        let password = source.password.as_ref().map(|password| password.reveal(folder)).transpose();
+        let password =
+            password.map_err(|error| CommandFailure::failed(format!("source '{}': password: {error}", source.name)))?;
+        Ok(Self {
+            settings: source.clone().in_folder(folder),
+            secret: None,
+            password,
+            is_in_address: false,
+            database: None,
+        })
     }
 
     pub fn not_connected(&self, error: WorkError) -> CommandFailure {
@@ -124,8 +141,38 @@ fn reason(error: WorkError) -> String {
     }
 }
 
+/// As that of the report's author.
+pub struct ReportSession<'a> {
+    /// Of tables that are named without one.
+    pub database: &'a str,
+    pub zone: &'a str,
+    pub timeout: Duration,
+}
+
+pub struct ShopGuess {
+    pub schema: ShopSchema,
+    /// Or why tables with inherited columns cannot give the sales.
+    pub shop: Result<ShopProposal, String>,
+    pub query: Option<SalesQuery>,
+}
+
 /// A server of some kind. What is called a database here is a schema in PostgreSQL.
-pub trait SourceDatabase {
+pub trait SourceDatabase: Sized {
+    const KIND: SourceKind;
+
+    fn quoted(name: &str) -> String;
+
+    /// The rows of a query. Null is empty.
+    async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure>;
+
+    /// The same for a query that has the user's text. It can only read.
+    async fn report(&mut self, session: &ReportSession<'_>, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure>;
+
+    async fn zone(&mut self) -> Result<ServerZone, CommandFailure>;
+
+    /// Empty if the column has none.
+    async fn comment(&mut self, table: &TableName, column: &str) -> Result<String, CommandFailure>;
+
     /// The database that has the tables. `named`: those of `--table`.
     async fn name(&mut self, named: &[String]) -> Result<String, CommandFailure>;
 
@@ -164,35 +211,37 @@ pub trait SourceDatabase {
         database: &str,
         named: &[String],
         choices: &ColumnChoices,
-    ) -> Result<(ShopSchema, ShopProposal), CommandFailure> {
+    ) -> Result<ShopGuess, CommandFailure> {
         let mut schema = self.schema(database).await?;
-        let find = |name: &String| {
-            let name = name.strip_prefix(&format!("{database}.")).unwrap_or(name);
-            let found = (0..schema.tables.len()).filter(|at| schema.name(*at).eq_ignore_ascii_case(name));
-            found.max_by_key(|at| schema.name(*at) == name).ok_or_else(|| {
-                let known = listed(&schema.tables.iter().map(|table| &table.name).collect::<Vec<_>>());
-                CommandFailure::failed(format!(
-                    "{database} has no table '{name}' that the user may see; a view cannot be captured. It has {known}"
-                ))
-            })
-        };
-        let (named, mut sampled) = (named.iter().map(find).collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
+        let named = named.iter().map(|name| schema.find(database, name)).collect::<Result<Vec<_>, _>>();
+        let (named, mut sampled) = (named.map_err(CommandFailure::failed)?, BTreeSet::new());
+        for table in likely_tables(&schema).into_iter().filter(|_| named.is_empty()) {
+            // The user may lack the right to read it.
+            let is_empty = EvidenceReader { database: self, name: database }.is_empty(schema.name(table)).await;
+            schema.tables[table].is_empty = is_empty.unwrap_or(false);
+        }
         // What the rows show may change the choice of tables. Each is sampled once, so this ends.
-        let shop = loop {
-            let shop = ShopProposal::new(&schema, &named, choices).map_err(CommandFailure::failed)?;
-            let new: Vec<usize> = shop.tables.iter().map(|(at, _)| *at).filter(|at| sampled.insert(*at)).collect();
+        let (shop, query) = loop {
+            let shop = ShopProposal::new(&schema, &named, choices);
+            let query = SalesQuery::new(&schema, &named, choices, shop.is_ok());
+            let tables = shop
+                .iter()
+                .flat_map(|shop| &shop.tables)
+                .map(|(at, _)| *at)
+                .chain(query.iter().flat_map(SalesQuery::tables));
+            let new: Vec<usize> = tables.filter(|at| sampled.insert(*at)).collect();
             if new.is_empty() {
-                break shop;
+                break (shop, query);
             }
             for table in new {
                 self.sample(database, &mut schema.tables[table], choices).await?;
+                EvidenceReader { database: self, name: database }.add_to(&mut schema, table).await?;
             }
         };
-        for (table, proposal) in &shop.tables {
+        for (table, proposal) in shop.iter().flat_map(|shop| &shop.tables) {
             self.screen(database, &mut schema, *table, proposal).await?;
         }
-        let shop = ShopProposal::new(&schema, &named, choices).map_err(CommandFailure::failed)?;
-        Ok((schema, shop))
+        Ok(ShopGuess { shop: ShopProposal::new(&schema, &named, choices), schema, query })
     }
 
     /// Looks at the values of the columns that would be taken though nothing needs them.
@@ -227,18 +276,16 @@ pub trait SourceDatabase {
         choices: &ColumnChoices,
     ) -> Result<(), CommandFailure> {
         let name = &TableName::new(database, &survey.name);
-        if name.to_string().contains(['`', '%']) {
-            return Err(CommandFailure::failed(format!(
-                "{name} cannot be named in `tables`, where ` and % have a meaning; rename it"
-            )));
-        }
+        check_nameable(name)?;
         let time = choices.time.as_deref();
         let is_time = |column: &str| {
             meaning::is_time(column) || means(time, column) || means(time.and_then(|it| it.rsplit('.').next()), column)
         };
         for column in survey.columns.iter_mut().filter(|column| column.may_be_time) {
-            column.may_be_time =
-                is_time(&column.name) && self.greatest(name, &column.name).await?.is_none_or(is_unix_time);
+            let greatest =
+                if is_time(&column.name) { Some(self.greatest(name, &column.name).await?.unwrap_or(0)) } else { None };
+            let ticks = greatest.and_then(ticks_in_second);
+            (column.may_be_time, column.ticks_in_second) = (ticks.is_some(), ticks.unwrap_or(1));
         }
         for at in 0..survey.columns.len() {
             let column = &survey.columns[at];
@@ -254,11 +301,20 @@ pub trait SourceDatabase {
     }
 }
 
-/// Is it a time of these decades, or none? `20261122` would be a day in 1970.
-fn is_unix_time(number: i64) -> bool {
+pub fn check_nameable(name: &TableName) -> Result<(), CommandFailure> {
+    if name.to_string().contains(['`', '%']) {
+        return Err(CommandFailure::failed(format!(
+            "{name} cannot be named in `tables`, where ` and % have a meaning; rename it"
+        )));
+    }
+    Ok(())
+}
+
+/// If it is a time of these decades, or none. `20261122` would be a day in 1970.
+fn ticks_in_second(number: i64) -> Option<i64> {
     /// The years 2000 to 2100.
     const SECONDS: std::ops::Range<i64> = 946_684_800..4_102_444_800;
-    number == 0 || [1, 1_000, 1_000_000].iter().any(|unit| SECONDS.contains(&(number / unit)))
+    [1, 1_000, 1_000_000].into_iter().find(|unit| number == 0 || SECONDS.contains(&(number / unit)))
 }
 
 pub fn failed(error: WorkError) -> CommandFailure {

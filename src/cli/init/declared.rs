@@ -31,6 +31,8 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
             has_all_values: labels.is_some(),
             may_be_null: *may_be_null,
             may_be_time,
+            has_zone: declared.base() == "timestamp",
+            is_bigint: declared.base() == "bigint",
             is_unwanted,
             is_narrowed: remark.is_some(),
             remark,
@@ -40,7 +42,7 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
     // That of a table with a history of its rows has a hidden column, too.
     key.retain(|name| columns.iter().any(|(it, _)| it.name == *name));
     let columns = columns.iter().map(column).collect();
-    TableSurvey { name: table.to_owned(), columns, declared_key: Some(key), remarks: Vec::new() }
+    TableSurvey { name: table.to_owned(), columns, declared_key: Some(key), is_empty: false, remarks: Vec::new() }
 }
 
 /// The type that holds a column's values, and a remark if it may not hold all.

@@ -313,7 +313,10 @@ impl<'a> FileScan<'a> {
             }
         }
         columns.retain(|column| !INSTRUCTIONS.contains(&column.name.as_str()));
-        Ok((TableSurvey { name: self.table, columns, declared_key: None, remarks: self.remarks }, self.flags))
+        Ok((
+            TableSurvey { is_empty: false, name: self.table, columns, declared_key: None, remarks: self.remarks },
+            self.flags,
+        ))
     }
 }
 

@@ -13,8 +13,12 @@ const DIVISIONS: &str = "region country market channel platform city land 地区
 const BUYERS: &str = "customer buyer user client member kunde kunden 买家 用户 客户";
 const ROWS: &str = "lineitem orderitem orderline line transaction payment order sale invoice receipt booking event bestellung bestell \
     订单 row";
-const AMOUNTS: &str = "grandtotal ordertotal totalamount totalprice totalpricetaxincl linetotal rowtotal total amount revenue sales gmv turnover subtotal summe \
+const AMOUNTS: &str = "grandtotal ordertotal totalamount totalprice totalpricetaxincl linetotal lineprice rowtotal total amount revenue sales gmv turnover subtotal summe \
     gesamt betrag umsatz montant importe 金额 合计";
+/// An amount's name may end so.
+const WITH_TAX: &str = "withtax incltax inctax inclvat";
+/// Unlike other merchants, such as a company or a site, these are never anything else.
+const SELLERS: &str = "seller vendor merchant partner 商户 商家 卖家";
 /// Parts of names: of other amounts, and of what is no sale though it is called an amount or a total.
 const AMOUNT_PARTS: &str = "amount total revenue betrag 金额";
 const NO_AMOUNT_PARTS: &str =
@@ -103,12 +107,36 @@ pub fn is_time(name: &str) -> bool {
 
 pub fn amount(name: &str) -> Option<usize> {
     let name = squashed(name);
-    let by_part = || part(AMOUNT_PARTS, &name).filter(|_| part(NO_AMOUNT_PARTS, &name).is_none());
-    place(AMOUNTS, &name).or_else(|| Some(100 + by_part()?))
+    let name = WITH_TAX.split(' ').find_map(|end| name.strip_suffix(end)).unwrap_or(&name);
+    let by_part = || part(AMOUNT_PARTS, name).filter(|_| part(NO_AMOUNT_PARTS, name).is_none());
+    place(AMOUNTS, name).or_else(|| Some(100 + by_part()?))
 }
 
 pub fn quantity(name: &str) -> Option<usize> {
-    place(QUANTITIES, &squashed(name))
+    let words = words(name);
+    let is_of_thing = || matches!(&words[..], [thing, last] if place("listing line unit", thing).is_some() && place("quantity qty", last).is_some());
+    place(QUANTITIES, &squashed(name)).or_else(|| is_of_thing().then_some(100))
+}
+
+pub fn is_seller(name: &str) -> bool {
+    identifying(&format!("{SELLERS} shop store"), name).is_some()
+}
+
+/// Of a table or a column: does it suggest that there are several sellers?
+pub fn mentions_seller(name: &str) -> bool {
+    nouns(name).iter().any(|word| place(SELLERS, word).is_some())
+}
+
+pub fn is_discount(name: &str) -> bool {
+    let name = squashed(name);
+    part("discount promotion coupon rabatt 优惠 折扣", &name).is_some()
+        && part("before after", &name).is_none()
+        && !name.ends_with("id")
+}
+
+/// Of a time.
+pub fn is_payment(name: &str) -> bool {
+    part("paid pay bezahlt 付款 支付", &squashed(name)).is_some()
 }
 
 pub fn price(name: &str) -> Option<usize> {
@@ -127,7 +155,7 @@ pub fn status(name: &str) -> Option<usize> {
 pub fn currency(name: &str) -> Option<usize> {
     let has = |list: &str| words(name).iter().any(|word| place(list, word).is_some());
     let is_other = || has("currency ccy") && !has("rate value amount total price precision decimals is");
-    identifying("currency ordercurrency curr währung waehrung devise moneda moeda 币种 货币", name)
+    identifying("currency ordercurrency curr cur währung waehrung devise moneda moeda 币种 货币", name)
         .or_else(|| is_other().then_some(10_000))
 }
 

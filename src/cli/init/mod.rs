@@ -9,6 +9,7 @@ mod collation;
 mod dashboard;
 mod database;
 mod declared;
+mod evidence;
 mod family;
 mod file;
 mod meaning;
@@ -16,11 +17,17 @@ mod messages;
 #[cfg(feature = "drivers")]
 mod mysql;
 mod names;
+mod of_database;
 mod postgres;
 mod profile;
 mod proposal;
+pub mod prove;
+mod report;
+mod report_tables;
 mod roles;
+mod sales_query;
 mod schema;
+mod server_zone;
 mod shop;
 #[cfg(test)]
 mod shop_tests;
@@ -28,6 +35,7 @@ mod spare;
 mod survey;
 mod text;
 mod topic;
+mod unsure;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,7 +45,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use encoding_rs::Encoding;
 use holdfast_capture::capture_service::check_source;
-use holdfast_capture::rows::table_names::TableName;
 use holdfast_capture::source_settings::{SourceKind, captured_tables};
 use holdfast_config::{ConfigFile, Layers, Loaded};
 use holdfast_gate::parse::date_form::DateOrder;
@@ -46,11 +53,11 @@ use holdfast_gate::parse::number_form::NumberForm;
 use holdfast_model::window::Calendar;
 
 use self::address::DatabaseAddress;
-use self::database::{CaptureAccess, SourceDatabase};
+use self::database::CaptureAccess;
 use self::file::FileHints;
+use self::of_database::DatabaseInit;
 use self::postgres::PostgresDatabase;
 use self::proposal::{ColumnChoices, TableProposal};
-use self::shop::ShopProposal;
 use self::survey::keep_columns;
 use self::text::shell_word;
 use self::topic::{TopicAccess, TopicFlags};
@@ -79,6 +86,9 @@ pub struct Init {
     /// Replace that file, if it is there.
     #[arg(long)]
     force: bool,
+    /// A file with your own query of the sales, in the database's dialect: one row for each sale, or grouped by seller and day. --merchant, --time, --amount and --currency then name its columns.
+    #[arg(long, value_name = "FILE", help_heading = "Databases", conflicts_with_all = OF_FILES)]
+    sql: Option<PathBuf>,
     /// A file with the database's password.
     #[arg(long, value_name = "FILE", help_heading = "Databases", conflicts_with_all = OF_FILES)]
     password_file: Option<PathBuf>,
@@ -107,12 +117,15 @@ pub struct Init {
 const OF_FILES: [&str; 4] = ["sheet", "dates", "numbers", "encoding"];
 
 /// A configuration, and what is to be said with it.
+#[derive(Default)]
 struct Draft {
     cluster: String,
-    /// The `[[source]]`.
-    source: String,
+    /// Those that `tables` do not give: the source, and all of a report.
+    sections: String,
     tables: Vec<TableProposal>,
     remarks: Vec<String>,
+    /// A guess is unsure.
+    is_unconfirmed: bool,
 }
 
 impl Init {
@@ -120,6 +133,12 @@ impl Init {
         Calendar::new(self.zone()).map_err(|error| usage(format!("--timezone: {error}")))?;
         if !self.force && !self.prints() && self.output.exists() {
             return Err(self.is_there());
+        }
+        of_database::refuse_beside_sql(&self)?;
+        if self.sql.is_some()
+            && (self.source.starts_with("kafka://") || DatabaseAddress::parse(&self.source).map_err(usage)?.is_none())
+        {
+            return Err(usage("--sql is for databases, whose address begins with mysql:// or postgres://"));
         }
         if let Some(address) = self.source.strip_prefix("kafka://") {
             return self.for_topic(TopicAccess::new(address, &self)?).await;
@@ -159,8 +178,7 @@ impl Init {
         keep_columns(&mut [&mut survey], &self.choices.keep).map_err(CommandFailure::failed)?;
         let table = TableProposal::new(survey, &self.choices).map_err(CommandFailure::failed)?;
         let ingest = format!("holdfast ingest {} {}{flags}", table.name, shell_word(&self.source));
-        let draft =
-            Draft { cluster: table.name.clone(), source: String::new(), tables: vec![table], remarks: Vec::new() };
+        let draft = Draft { cluster: table.name.clone(), tables: vec![table], ..Draft::default() };
         let loaded = self.write(&draft)?;
         self.say(&format!("{}{}", self.summary(&draft), self.next_commands(&draft, &loaded, None, Some(ingest))))
     }
@@ -185,7 +203,8 @@ impl Init {
         keep_columns(&mut [&mut sampled.survey], &self.choices.keep).map_err(CommandFailure::failed)?;
         let table = TableProposal::new(sampled.survey.clone(), &self.choices).map_err(CommandFailure::failed)?;
         let source = access.source(&sampled, &table);
-        let mut draft = Draft { cluster: table.name.clone(), source, tables: vec![table], remarks: Vec::new() };
+        let mut draft =
+            Draft { cluster: table.name.clone(), sections: source, tables: vec![table], ..Draft::default() };
         let loaded = self.write(&draft)?;
         let source = &loaded.config.sources[0];
         let tables = captured_tables(source, &loaded.catalog).expect("the configuration was checked");
@@ -204,48 +223,36 @@ impl Init {
             |file: &Option<PathBuf>| file.as_ref().map(|file| std::path::absolute(file).unwrap_or(file.clone()));
         let access = CaptureAccess::new(address, absolute(&self.password_file), self.tls, absolute(&self.tls_roots))?;
         match access.settings.kind {
-            SourceKind::Postgres => self.for_tables(PostgresDatabase::connect(&access).await?, &access).await,
+            SourceKind::Postgres => {
+                DatabaseInit { init: self, database: PostgresDatabase::connect(&access).await?, access: &access }
+                    .run()
+                    .await
+            }
             #[cfg(feature = "drivers")]
-            _ => self.for_tables(mysql::MysqlDatabase::connect(&access).await?, &access).await,
+            _ => {
+                DatabaseInit { init: self, database: mysql::MysqlDatabase::connect(&access).await?, access: &access }
+                    .run()
+                    .await
+            }
             #[cfg(not(feature = "drivers"))]
             _ => Err(CommandFailure::failed(holdfast_tiers::MissingDriver("MySQL").to_string())),
         }
     }
 
-    async fn for_tables(&self, mut database: impl SourceDatabase, access: &CaptureAccess) -> Outcome {
-        let name = database.name(&self.table).await?;
-        let (schema, ShopProposal { tables, mut remarks }) =
-            database.propose(&name, &self.table, &self.choices).await?;
-        let (places, tables): (Vec<usize>, Vec<TableProposal>) = tables.into_iter().unzip();
-        let named =
-            |places: &[usize]| places.iter().map(|at| TableName::new(&name, schema.name(*at))).collect::<Vec<_>>();
-        let (names, grants) = (named(&places), database.grants(&named(&schema.with_cascading(&places))));
-        let mut texts = Vec::new();
-        for (name, table) in names.iter().zip(&tables) {
-            texts.extend(collation::captured(table, database.collations(name).await?));
-        }
-        let source = collation::section(&texts, &mut remarks) + &text::source(access, &names, &tables, &grants);
-        let cluster = names::plain_name(access.database.as_ref().unwrap_or(&name), "shop");
-        let mut draft = Draft { cluster, source, tables, remarks };
-        let loaded = self.write(&draft)?;
-        let readiness = access.check(&loaded).await;
-        draft.remarks.extend(readiness.iter().flatten().cloned().chain(access.remark()));
-        let export = access.export();
-        let rights = format!("\nCapture needs these rights:\n  {}\n", grants.join("\n  "));
-        self.say(&format!("{}{rights}{}", self.summary(&draft), self.next_commands(&draft, &loaded, export, None)))?;
-        readiness.map(drop).map_err(|reason| {
-            let doctor = format!("holdfast doctor --config {}", self.config_word());
-            CommandFailure::failed(format!("capture cannot start yet: {reason}\n`{doctor}` checks again"))
+    fn text(&self, draft: &Draft) -> String {
+        text::configuration(&draft.cluster, self.zone(), &draft.sections, &draft.tables, draft.is_unconfirmed)
+    }
+
+    /// Checks the configuration as `up` will.
+    fn load(&self, draft: &Draft) -> Result<Loaded, CommandFailure> {
+        let file = ConfigFile { file: self.output.clone(), text: self.text(draft) };
+        Loaded::new(Layers::new(Some(file), [])).map_err(|error| {
+            CommandFailure::new(Exit::InvalidConfig, format!("nothing was written, since it would not run: {error}"))
         })
     }
 
-    /// Checks the configuration as `up` will, and writes it.
     fn write(&self, draft: &Draft) -> Result<Loaded, CommandFailure> {
-        let text = text::configuration(&draft.cluster, self.zone(), &draft.source, &draft.tables);
-        let file = ConfigFile { file: self.output.clone(), text: text.clone() };
-        let loaded = Loaded::new(Layers::new(Some(file), [])).map_err(|error| {
-            CommandFailure::new(Exit::InvalidConfig, format!("nothing was written, since it would not run: {error}"))
-        })?;
+        let (loaded, text) = (self.load(draft)?, self.text(draft));
         if self.prints() {
             return output::print(text).map(|()| loaded);
         }
@@ -263,9 +270,15 @@ impl Init {
         CommandFailure::failed(format!("{file} is there already; --force replaces it, and --output names another file"))
     }
 
+    fn wrote(&self) -> String {
+        if self.prints() { String::new() } else { format!("wrote {}\n", self.output.display()) }
+    }
+
     fn summary(&self, draft: &Draft) -> String {
-        let mut text = if self.prints() { String::new() } else { format!("wrote {}\n", self.output.display()) };
-        text.extend(draft.tables.iter().map(text::summary));
+        [self.wrote(), draft.tables.iter().map(text::summary).collect(), self.remarks(draft)].concat()
+    }
+
+    fn remarks(&self, draft: &Draft) -> String {
         let zone = "days begin in UTC, and times without a zone are read as UTC; --timezone names another, and a data folder keeps it";
         let zone = self.timezone.is_none().then_some(zone);
         let of_tables = draft.tables.iter().flat_map(|table| &table.remarks);
@@ -275,10 +288,7 @@ impl Init {
         let mut seen = BTreeSet::new();
         let remarks = of_tables.chain(&draft.remarks).map(String::as_str).chain(keep).chain(zone);
         let remarks: Vec<&str> = remarks.filter(|remark| seen.insert(*remark)).collect();
-        if !remarks.is_empty() {
-            text.push_str(&format!("\nGood to know:\n  - {}\n", remarks.join("\n  - ")));
-        }
-        text
+        if remarks.is_empty() { String::new() } else { format!("\nGood to know:\n  - {}\n", remarks.join("\n  - ")) }
     }
 
     fn config_word(&self) -> String {
@@ -286,12 +296,16 @@ impl Init {
     }
 
     fn next_commands(&self, draft: &Draft, loaded: &Loaded, before: Option<String>, load: Option<String>) -> String {
-        let up = format!("holdfast up --config {} --data {}-data", self.config_word(), draft.cluster);
         let revenue = text::revenue_query(&draft.tables[0]).filter(|_| load.is_none());
         let queries = revenue.into_iter().chain(draft.tables.iter().map(text::rows_query));
         let queries = queries.map(|sql| format!("holdfast query \"{}\"", sql.replace('"', "\\\"")));
+        self.next_with(draft, loaded, before, load.into_iter().chain(queries).collect())
+    }
+
+    /// `then`: the commands for another terminal.
+    fn next_with(&self, draft: &Draft, loaded: &Loaded, before: Option<String>, then: Vec<String>) -> String {
+        let up = format!("holdfast up --config {} --data {}-data", self.config_word(), draft.cluster);
         let first: Vec<String> = before.into_iter().chain([up]).collect();
-        let then: Vec<String> = load.into_iter().chain(queries).collect();
         let page = match loaded.config.dashboards.is_empty() {
             true => String::new(),
             false => format!("and in a browser:\n  http://{}/dashboard\n", loaded.config.http.listen),

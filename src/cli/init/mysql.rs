@@ -9,12 +9,14 @@ use holdfast_capture::mysql::tables::{describe, qualified, quoted};
 use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_capture::rows::table_names::TableName;
 use holdfast_capture::settings::Settings;
-use mysql_async::Conn;
+use holdfast_capture::source_settings::SourceKind;
 use mysql_async::prelude::{FromRow, Queryable};
+use mysql_async::{Conn, Row, Value};
 
-use super::database::{CaptureAccess, SourceDatabase, failed};
+use super::database::{CaptureAccess, ReportSession, SourceDatabase, failed};
 use super::declared::declared;
 use super::schema::{DeclaredReference, ShopSchema};
+use super::server_zone::ServerZone;
 use crate::failure::CommandFailure;
 use crate::ingest_file::listed;
 
@@ -83,7 +85,54 @@ fn order_by(order: Option<(&String, &str)>) -> String {
     order.map(|(key, direction)| format!("order by {} {direction}", quoted(key))).unwrap_or_default()
 }
 
+fn as_texts(rows: Vec<Row>) -> Vec<Vec<String>> {
+    let text = |value| {
+        if let Value::Bytes(bytes) = value { String::from_utf8_lossy(&bytes).into_owned() } else { String::new() }
+    };
+    rows.into_iter().map(|row| row.unwrap_raw().into_iter().flatten().map(text).collect()).collect()
+}
+
 impl SourceDatabase for MysqlDatabase {
+    const KIND: SourceKind = SourceKind::Mysql;
+
+    fn quoted(name: &str) -> String {
+        quoted(name)
+    }
+
+    async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure> {
+        self.client.ask(self.conn.query(sql)).await.map(as_texts).map_err(failed)
+    }
+
+    async fn report(&mut self, session: &ReportSession<'_>, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure> {
+        let mut conn = self.client.connect().await.map_err(failed)?;
+        let timeout = match self.is_maria {
+            true => format!("max_statement_time = {}", session.timeout.as_secs()),
+            false => format!("max_execution_time = {}", session.timeout.as_millis()),
+        };
+        for statement in [
+            format!("use {}", quoted(session.database)),
+            format!("set {timeout}, time_zone = '{}'", session.zone),
+            "start transaction read only".into(),
+        ] {
+            self.client.ask(conn.query_drop(statement)).await.map_err(failed)?;
+        }
+        let rows = tokio::time::timeout(session.timeout * 2, conn.query(sql)).await;
+        let rows = rows.map_err(|_| CommandFailure::failed("the database does not answer"))?;
+        rows.map(as_texts).map_err(|error| CommandFailure::failed(error.to_string()))
+    }
+
+    async fn zone(&mut self) -> Result<ServerZone, CommandFailure> {
+        let query = "select timestampdiff(minute, utc_timestamp(), convert_tz(utc_timestamp(), '+00:00', @@global.time_zone)), \
+                     convert_tz(utc_timestamp(), '+00:00', 'Asia/Tokyo')";
+        let row = self.texts(query).await?.concat();
+        Ok(ServerZone { offset_minutes: row[0].parse().unwrap_or(0), knows_names: !row[1].is_empty() })
+    }
+
+    async fn comment(&mut self, table: &TableName, column: &str) -> Result<String, CommandFailure> {
+        let query = "select column_comment from information_schema.columns where table_schema = ? and table_name = ? and column_name = ?";
+        Ok(self.rows::<String>(query, &[&table.database, &table.table, column]).await?.concat())
+    }
+
     /// The one in the address, or the only one.
     async fn name(&mut self, _: &[String]) -> Result<String, CommandFailure> {
         let query = format!(

@@ -11,12 +11,14 @@ use holdfast_capture::postgres::client::PostgresClient;
 use holdfast_capture::postgres::connection::PostgresConnection;
 use holdfast_capture::rows::table_names::{TableName, TablePattern};
 use holdfast_capture::settings::Settings;
+use holdfast_capture::source_settings::SourceKind;
 use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
-use postgres_protocol::escape::escape_identifier;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
 
-use super::database::{CaptureAccess, SourceDatabase, failed};
+use super::database::{CaptureAccess, ReportSession, SourceDatabase, failed};
 use super::declared::declared;
 use super::schema::{DeclaredReference, ShopSchema};
+use super::server_zone::ServerZone;
 use super::survey::TableSurvey;
 use crate::failure::CommandFailure;
 use crate::ingest_file::listed;
@@ -33,6 +35,12 @@ const KEYS: &str = "\
     select coalesce(json_agg(json_build_array(conname, conrelid::int8, conkey, confrelid::int8, coalesce(confkey, '{}')) \
                              order by conname), '[]') \
       from pg_constraint where contype in ('p', 'f') and conparentid = 0";
+
+/// This session has set its own zone, which hides the server's. `initdb` gives the log the same one.
+const USUAL_OFFSET: &str = "\
+select (extract(epoch from (now() at time zone coalesce((select substr(s, 10) from pg_db_role_setting, unnest(setconfig) s \
+where s ilike 'timezone=%' and setrole = 0 and setdatabase in (0, (select oid from pg_database where datname = current_database())) \
+order by setdatabase desc limit 1), current_setting('log_timezone'))) - (now() at time zone 'UTC')) / 60)::int";
 
 /// Its name, its table and columns, and those of its parent. A primary key has the parent 0.
 type Key = (String, u32, Vec<u16>, u32, Vec<u16>);
@@ -83,6 +91,45 @@ fn order_by(order: Option<(&String, &str)>) -> String {
 }
 
 impl SourceDatabase for PostgresDatabase {
+    const KIND: SourceKind = SourceKind::Postgres;
+
+    fn quoted(name: &str) -> String {
+        escape_identifier(name)
+    }
+
+    async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure> {
+        self.connection
+            .try_query(sql)
+            .await
+            .map_err(failed)?
+            .map_err(|refusal| CommandFailure::failed(refusal.reason()))
+    }
+
+    async fn report(&mut self, session: &ReportSession<'_>, sql: &str) -> Result<Vec<Vec<String>>, CommandFailure> {
+        let (schema, zone, timeout) =
+            (escape_identifier(session.database), escape_literal(session.zone), session.timeout.as_millis());
+        let settings = format!(
+            "set local search_path = {schema}, public; set local timezone = {zone}; set local statement_timeout = {timeout}"
+        );
+        self.texts(&format!("begin read only; {settings}")).await?;
+        let answer = self.connection.try_query_within(sql, session.timeout * 2).await.map_err(failed)?;
+        self.texts("rollback").await?;
+        answer.map_err(|refusal| CommandFailure::failed(refusal.reason()))
+    }
+
+    async fn zone(&mut self) -> Result<ServerZone, CommandFailure> {
+        let minutes = self.texts(USUAL_OFFSET).await?.concat().concat();
+        Ok(ServerZone { offset_minutes: minutes.parse().unwrap_or(0), knows_names: true })
+    }
+
+    async fn comment(&mut self, table: &TableName, column: &str) -> Result<String, CommandFailure> {
+        let (table, column) = (escape_literal(&qualified(table)), escape_literal(column));
+        let query = format!(
+            "select col_description(attrelid, attnum) from pg_attribute where attrelid = {table}::regclass and attname = {column}"
+        );
+        Ok(self.texts(&query).await?.concat().concat())
+    }
+
     /// The schema of the first table that is named with one; else `public`, or the only one.
     async fn name(&mut self, named: &[String]) -> Result<String, CommandFailure> {
         let mut all = Vec::from_iter(self.readable.values().cloned());

@@ -12,7 +12,7 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 use super::meaning;
 use super::names::{plain_name, sql_name, unique};
 use super::spare::SpareReason;
-use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
+use super::survey::{DiscountForm, SurveyedColumn, TableSurvey, UnwantedReason};
 use crate::ingest_file::listed;
 
 const MOST_OTHERS: usize = 5;
@@ -96,6 +96,10 @@ pub struct TableProposal {
     /// Groups across which the sum must not be added up.
     pub currencies: Decided<Vec<String>>,
     pub select: Decided<Vec<String>>,
+    /// The source's columns whose product is summed, unless a flag gives an expression.
+    pub factors: Vec<String>,
+    /// Its column with the fraction that is taken off.
+    pub discount: Option<String>,
     pub group_by: Vec<String>,
     pub has_hours: bool,
     pub remarks: Vec<String>,
@@ -107,6 +111,7 @@ struct SummedAmount {
     alias: String,
     /// None for a flag's expression.
     columns: Vec<usize>,
+    discount: Option<usize>,
 }
 
 /// A survey whose columns have got their names.
@@ -156,10 +161,13 @@ impl TableProposal {
         let mut needed =
             [key.value.as_slice(), merchant.value.as_slice(), time.value.as_slice(), &proposer.in_flags()].concat();
         if !choices.is_only_looked_up {
-            needed.extend(groups.iter().chain(sum.iter().flat_map(|sum| &sum.columns)));
+            needed.extend(groups.iter().chain(sum.iter().flat_map(|sum| sum.columns.iter().chain(&sum.discount))));
         }
         let filter = choices.filter.clone().filter(|text| !text.trim().is_empty());
         let group_names = |name: &str| groups.iter().chain(&merchant.value).any(|at| proposer.names[*at] == name);
+        let in_source = |at: &usize| proposer.survey.columns[*at].name.clone();
+        let factors = sum.iter().flat_map(|sum| &sum.columns).map(in_source).collect();
+        let discount = sum.as_ref().and_then(|sum| sum.discount.as_ref()).map(in_source);
         let mut select = vec![format!("count(*) as {}", unique("row_count", group_names))];
         select
             .extend(sum.map(|sum| format!("sum({}) as {}", sum.argument, sql_name(&unique(&sum.alias, group_names)))));
@@ -187,6 +195,8 @@ impl TableProposal {
             merchant: decided(merchant.value.map(|at| names[at].clone()), merchant.reason),
             time: decided(time.value.map(|at| names[at].clone()), time.reason),
             select: decided(select, reason),
+            factors,
+            discount,
             group_by: named(&groups),
             remarks: survey.remarks,
         };
@@ -436,13 +446,15 @@ impl Proposer<'_> {
         let ranked =
             |rank: fn(&str) -> Option<usize>| self.ranked(|column| rank(&column.name).filter(|_| column.is_number()));
         let term = |at: usize| sql_name(&self.names[at]);
-        let of_column =
-            |at: usize| Some(SummedAmount { argument: term(at), alias: self.names[at].clone(), columns: vec![at] });
-        let computed = |argument, columns| Some(SummedAmount { argument, alias: "amount".into(), columns });
+        let of_column = |at: usize| {
+            Some(SummedAmount { argument: term(at), alias: self.names[at].clone(), columns: vec![at], discount: None })
+        };
+        let computed =
+            |argument, columns, discount| Some(SummedAmount { argument, alias: "amount".into(), columns, discount });
         if let Some(amount) = &self.choices.amount {
             let sum = match self.named("amount", amount) {
                 Ok(at) if self.survey.columns[at].is_number() => of_column(at),
-                Err(_) if amount.contains(['*', '+', '-', '/', '(']) => computed(amount.clone(), Vec::new()),
+                Err(_) if amount.contains(['*', '+', '-', '/', '(']) => computed(amount.clone(), Vec::new(), None),
                 _ => {
                     return Err(format!(
                         "--amount: '{amount}' is not a column with numbers; these are: {}",
@@ -455,10 +467,12 @@ impl Proposer<'_> {
         let (amounts, prices) = (ranked(meaning::amount), ranked(meaning::price));
         Ok(match (amounts.as_slice(), ranked(meaning::quantity).first(), prices.first()) {
             ([first, others @ ..], ..) => decided(of_column(*first), self.guessed("amount", others)),
-            ([], Some(quantity), Some(price)) => decided(
-                computed(format!("{} * {}", term(*quantity), term(*price)), vec![*quantity, *price]),
-                self.guessed("amount", &[]),
-            ),
+            ([], Some(quantity), Some(price)) => {
+                let discount = self.survey.columns.iter().position(|it| it.discounts == Some(DiscountForm::Fractions));
+                let less = discount.map(|at| format!(" * (1 - coalesce({}, 0))", term(at))).unwrap_or_default();
+                let product = format!("{} * {}{less}", term(*quantity), term(*price));
+                decided(computed(product, vec![*quantity, *price], discount), self.guessed("amount", &[]))
+            }
             ([], None, Some(price)) => {
                 let mut others =
                     self.ranked(|column| matches!(column.kind, Ok(ColumnType::Decimal { .. })).then_some(()));

@@ -33,6 +33,16 @@ pub struct ColumnRoles {
     pub remarks: Vec<String>,
 }
 
+impl ColumnRoles {
+    /// Has each flag that names a column found one?
+    pub fn has_all(&self, choices: &ColumnChoices) -> bool {
+        let roles =
+            [(&choices.merchant, &self.merchant), (&choices.time, &self.time), (&choices.currency, &self.currency)];
+        let has_amount = self.amount.as_ref().is_none_or(|parts| parts.iter().any(|(_, column)| column.is_some()));
+        has_amount && roles.iter().all(|(flag, role)| role.is_some() || flag.as_ref().is_none_or(String::is_empty))
+    }
+}
+
 pub struct RoleSearch<'a> {
     schema: &'a ShopSchema,
     table: usize,
@@ -40,6 +50,8 @@ pub struct RoleSearch<'a> {
     columns: Vec<ReachedColumn>,
     /// The chain cannot grow.
     is_fixed: bool,
+    /// A view will join them, so they need not lie on one chain.
+    has_several_parents: bool,
     roles: ColumnRoles,
 }
 
@@ -61,8 +73,13 @@ impl<'a> RoleSearch<'a> {
             table,
             columns,
             is_fixed,
+            has_several_parents: false,
             roles: ColumnRoles { chain: chain.unwrap_or_default(), ..Default::default() },
         }
+    }
+
+    pub fn with_several_parents(self) -> Self {
+        Self { has_several_parents: true, ..self }
     }
 
     /// The column that `name` or `table.name` means.
@@ -80,7 +97,9 @@ impl<'a> RoleSearch<'a> {
     }
 
     pub fn fits(&self, column: &ReachedColumn) -> bool {
-        self.roles.chain.starts_with(&column.path) || !self.is_fixed && column.path.starts_with(&self.roles.chain)
+        self.has_several_parents
+            || self.roles.chain.starts_with(&column.path)
+            || !self.is_fixed && column.path.starts_with(&self.roles.chain)
     }
 
     fn take(&mut self, column: &ReachedColumn) -> bool {

@@ -9,6 +9,7 @@ use holdfast_capture::cascade::foreign_key::ReferentialAction;
 
 use super::survey::{SurveyedColumn, TableSurvey};
 use super::{meaning, spare};
+use crate::ingest_file::listed;
 
 /// Item, order, customer, company.
 const MOST_STEPS: usize = 3;
@@ -47,6 +48,7 @@ pub struct ReachedColumn {
     pub column: usize,
 }
 
+#[derive(Clone)]
 pub struct ShopSchema {
     pub tables: Vec<TableSurvey>,
     pub references: Vec<DeclaredReference>,
@@ -75,6 +77,16 @@ impl ShopSchema {
 
     pub fn name(&self, table: usize) -> &str {
         &self.tables[table].name
+    }
+
+    /// `database`: the one that has these tables.
+    pub fn find(&self, database: &str, name: &str) -> Result<usize, String> {
+        let name = name.strip_prefix(&format!("{database}.")).unwrap_or(name);
+        let found = (0..self.tables.len()).filter(|at| self.name(*at).eq_ignore_ascii_case(name));
+        found.max_by_key(|at| self.name(*at) == name).ok_or_else(|| {
+            let known = listed(&self.tables.iter().map(|table| &table.name).collect::<Vec<_>>());
+            format!("{database} has no table '{name}' that the user may see; a view cannot be captured. It has {known}")
+        })
     }
 
     pub fn column(&self, reached: &ReachedColumn) -> &SurveyedColumn {

@@ -75,6 +75,11 @@ fn unlikeness(schema: &ShopSchema, table: usize) -> (bool, bool, Option<usize>) 
     (rank.is_none(), !has_money(schema, table), rank)
 }
 
+/// Those that may have the sales.
+pub fn likely_tables(schema: &ShopSchema) -> Vec<usize> {
+    by_likeness(schema).into_iter().take(MOST_TRIED).collect()
+}
+
 fn by_likeness(schema: &ShopSchema) -> Vec<usize> {
     let mut tables: Vec<usize> = (0..schema.tables.len()).collect();
     tables.sort_by_cached_key(|&table| {
@@ -87,11 +92,18 @@ fn by_likeness(schema: &ShopSchema) -> Vec<usize> {
 }
 
 /// The table with the sales, and remarks on what others would give.
-fn find_sales(schema: &ShopSchema, named: &[usize], choices: &ColumnChoices) -> (usize, Vec<String>) {
+pub fn find_sales(schema: &ShopSchema, named: &[usize], choices: &ColumnChoices) -> (usize, Vec<String>) {
     let tables = if named.is_empty() { by_likeness(schema) } else { named.to_vec() };
+    // In a shop that has sold nothing yet, an empty table is no evidence.
+    let has_sales = tables
+        .iter()
+        .take(MOST_TRIED)
+        .any(|table| !schema.tables[*table].is_empty && unlikeness(schema, *table) < (false, true, None));
     let try_table = |table: usize| {
-        let roles = RoleSearch::new(schema, table, None).choose(choices).ok();
+        let roles = RoleSearch::new(schema, table, None).choose(choices).ok().filter(|roles| roles.has_all(choices));
         let lacks_merchant = !roles.as_ref().is_some_and(|roles| roles.has_real_merchant);
+        let merchant = roles.as_ref().and_then(|roles| roles.merchant.as_ref());
+        let lacks_seller = !merchant.is_some_and(|it| meaning::is_seller(&schema.column(&it.value).name));
         let remarks = roles.as_ref().map(|roles| roles.remarks.clone()).unwrap_or_default();
         let proposal = roles.and_then(|roles| {
             let mut family = TableFamily::new(schema, &[]);
@@ -104,14 +116,15 @@ fn find_sales(schema: &ShopSchema, named: &[usize], choices: &ColumnChoices) -> 
         let likeness =
             likeness.map(|(is_other, lacks_money, rank)| (is_other, lacks_money && choices.amount.is_none(), rank));
         let lacks_sum = proposal.as_ref().is_none_or(|it| it.select.value.len() < 2);
-        ((likeness, proposal.is_none(), lacks_sum, lacks_merchant), table, proposal, remarks)
+        let is_empty = schema.tables[table].is_empty && has_sales;
+        ((is_empty, likeness, proposal.is_none(), lacks_sum, lacks_merchant, lacks_seller), table, proposal, remarks)
     };
     let mut tried: Vec<_> = tables.into_iter().take(MOST_TRIED).map(try_table).collect();
     tried.sort_by_key(|(rank, ..)| *rank);
-    let ((.., lacks_merchant), sales, ..) = tried[0];
+    let ((.., lacks_merchant, _), sales, ..) = tried[0];
     let mut remarks = Vec::new();
     let alternatives =
-        tried.into_iter().skip(1).filter(|((likeness, ..), ..)| matches!(likeness, Some((false, false, _))));
+        tried.into_iter().skip(1).filter(|((_, likeness, ..), ..)| matches!(likeness, Some((false, false, _))));
     for (_, table, proposal, hindrances) in alternatives.take(MOST_ALTERNATIVES) {
         let flag = format!("--table {}", shell_word(schema.name(table)));
         remarks.extend(proposal.and_then(|it| match it.select.value.get(1) {

@@ -37,6 +37,8 @@ pub struct TableSurvey {
     pub columns: Vec<SurveyedColumn>,
     /// The key that a database declares, perhaps none. `None`: it is a file, and only its rows can tell.
     pub declared_key: Option<Vec<String>>,
+    /// It was looked at, and has no rows.
+    pub is_empty: bool,
     pub remarks: Vec<String>,
 }
 
@@ -48,6 +50,12 @@ pub struct SurveyedColumn {
     pub kind: Result<ColumnType, String>,
     /// Its numbers can be read as times, such as Unix time.
     pub may_be_time: bool,
+    /// If they are times: 1, or 1000 for milliseconds.
+    pub ticks_in_second: i64,
+    /// Its type in the database is a whole number of 64 bits.
+    pub is_bigint: bool,
+    /// Its times are instants, which a session shows in its zone.
+    pub has_zone: bool,
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
     pub is_unwanted: Option<UnwantedReason>,
@@ -62,10 +70,29 @@ pub struct SurveyedColumn {
     /// Of a status: those that were seen, or all that its type allows.
     pub values: Vec<String>,
     pub has_all_values: bool,
+    /// Of a status that is a number.
+    pub unsold: Option<UnsoldStatuses>,
+    /// Of a discount, if a row has one.
+    pub discounts: Option<DiscountForm>,
     /// A hash of each row's value, if it may be part of a file's key.
     pub hashes: Vec<u64>,
     /// What to know of it, if it is read.
     pub remark: Option<String>,
+}
+
+/// The numbers that mean no sale.
+#[derive(Debug, Clone)]
+pub struct UnsoldStatuses {
+    pub numbers: Vec<i64>,
+    /// How that is known.
+    pub reason: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiscountForm {
+    /// All lie between 0 and 1.
+    Fractions,
+    Others,
 }
 
 impl SurveyedColumn {
@@ -74,6 +101,9 @@ impl SurveyedColumn {
             name,
             kind,
             may_be_time: false,
+            ticks_in_second: 1,
+            is_bigint: false,
+            has_zone: false,
             may_be_null: false,
             is_unwanted: None,
             is_spare: None,
@@ -82,6 +112,8 @@ impl SurveyedColumn {
             inherited_from: None,
             values: Vec::new(),
             has_all_values: false,
+            unsold: None,
+            discounts: None,
             hashes: Vec::new(),
             remark: None,
         }

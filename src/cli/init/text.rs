@@ -39,7 +39,13 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-pub fn configuration(cluster: &str, zone: &str, source: &str, tables: &[TableProposal]) -> String {
+pub fn configuration(
+    cluster: &str,
+    zone: &str,
+    source: &str,
+    tables: &[TableProposal],
+    is_unconfirmed: bool,
+) -> String {
     let mut text = comment(
         "Written by `holdfast init`. It holds only what differs from the defaults; `holdfast config show` prints all.",
     );
@@ -54,15 +60,15 @@ pub fn configuration(cluster: &str, zone: &str, source: &str, tables: &[TablePro
         text.push_str(&table(proposal));
         text.extend(proposal.has_metric().then(|| metric(proposal)));
     }
-    text + &dashboard::sections(tables)
+    text + &dashboard::sections(tables, is_unconfirmed)
 }
 
-/// One source, since only its tables inherit from each other and are read at one position.
-pub fn source(access: &CaptureAccess, names: &[TableName], tables: &[TableProposal], grants: &[String]) -> String {
+/// One source, since only its tables inherit from each other and are read at one position. `tables`: each with its name in holdfast.
+pub fn source(access: &CaptureAccess, tables: &[(&TableName, &str)], grants: &[String]) -> String {
     let mut text = format!("\n{}", comment("Capture needs these rights:"));
     text.extend(grants.iter().map(|grant| comment(&format!("  {grant}"))));
     // That name is of rows that come over HTTP.
-    let source = if tables[0].name == "push" { "push_table" } else { &tables[0].name };
+    let source = if tables[0].1 == "push" { "push_table" } else { tables[0].1 };
     text.push_str("\n[[source]]\n");
     text.push_str(&setting("name", string(source), "Keep it: under another name its rows would count once more."));
     text.push_str(&format!("kind = {}\nurl = {}\n", string(access.settings.kind.name()), string(&access.settings.url)));
@@ -84,11 +90,11 @@ pub fn source(access: &CaptureAccess, names: &[TableName], tables: &[TablePropos
         false => format!("`{part}`"),
     };
     let pattern = |name: &TableName| format!("{}.{}", part(&name.database), part(&name.table));
-    let entry = |(name, table): (&TableName, &TableProposal)| match table.name == name.table {
+    let entry = |(name, own): &(&TableName, &str)| match *own == name.table {
         true => pattern(name),
-        false => format!("{} as {}", pattern(name), table.name),
+        false => format!("{} as {own}", pattern(name)),
     };
-    text.push_str(&format!("tables = {}\n", list(&names.iter().zip(tables).map(entry).collect::<Vec<_>>())));
+    text.push_str(&format!("tables = {}\n", list(&tables.iter().map(entry).collect::<Vec<_>>())));
     text
 }
 

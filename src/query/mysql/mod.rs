@@ -36,3 +36,4 @@ pub use variables::ConnectionFacts;
 
 #[cfg(test)]
 mod tests;
+pub use translation::translated;

@@ -16,9 +16,10 @@ use sqlparser::keywords::ALL_KEYWORDS;
 use super::calls::{computed_interval, is_call};
 use super::error::{ClientError, ErrorCode};
 
+use super::lexer::first_statement;
 use super::operators::is_folded;
-use super::tree::{SqlLiteral, Syntax, SyntaxPart};
-use super::variables::SessionVariables;
+use super::tree::{SqlLiteral, Syntax, SyntaxPart, grouped};
+use super::variables::{ConnectionFacts, SessionVariables};
 use crate::QueryError;
 use crate::text::write_timestamp;
 
@@ -115,6 +116,19 @@ pub fn quoted(text: &str, quote: &str) -> String {
 pub fn identifier(name: &str) -> String {
     let is_plain = is_plain_name(name) && ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).is_err();
     if is_plain { name.into() } else { quoted(name, "\"") }
+}
+
+/// A query apart from any session, as a view needs it. It begins with `MYSQL_MARK`.
+pub fn translated(text: &str, facts: ConnectionFacts) -> Result<String, String> {
+    let session = SessionVariables::new(facts);
+    let parts = first_statement(text).and_then(|lexed| grouped(text, lexed.tokens));
+    let translation = parts.and_then(|parts| Translator::new(text, &[], &session).statement(&parts));
+    match translation.map_err(|error| error.message)? {
+        Translation { reads_session: true, .. } => {
+            Err("it has a value of the session, which a view cannot keep".into())
+        }
+        Translation { sql, .. } => Ok(sql),
+    }
 }
 
 impl<'a> Translator<'a> {

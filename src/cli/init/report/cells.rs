@@ -1,0 +1,194 @@
+//! The queries that give a report's values for each seller and day, from its database and from holdfast, and their comparison. Pure.
+//!
+//! The two sides cannot be read at one moment. So a cell is settled only once they agree, or once holdfast has had the same values before
+//! and after the database's answer: it then had them at that answer's commit.
+//!
+//! Invariant: a cell that is merely changing is never said to differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chrono::NaiveDate;
+use holdfast_capture::source_settings::SourceKind;
+
+use super::shape::ReportShape;
+use crate::init::names::sql_name;
+
+/// Half a cent, since a report may round. Doubles are compared.
+const TOLERANCE: f64 = 0.005_001;
+/// Of one answer of the database.
+pub const MOST_CELLS: usize = 2_000_000;
+/// Of one answer of holdfast, about. It refuses five times as many.
+const PAGE_CELLS: usize = 20_000;
+
+/// Which cells are compared.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CellChoice {
+    /// Empty: all.
+    pub sellers: Vec<String>,
+    pub from: Option<NaiveDate>,
+    pub to: Option<NaiveDate>,
+}
+
+/// Null is empty.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CellName {
+    pub day: String,
+    pub seller: String,
+    pub groups: Vec<String>,
+}
+
+/// In the order of the report's values.
+pub type CellValues = Vec<String>;
+pub type Cells = BTreeMap<CellName, CellValues>;
+
+impl CellChoice {
+    fn conditions(&self, day: &str) -> Vec<String> {
+        let from = self.from.map(|from| format!("{day} >= '{from}'"));
+        from.into_iter().chain(self.to.map(|to| format!("{day} <= '{to}'"))).collect()
+    }
+
+    /// Each has few of these cells, and together they are the same choice.
+    pub fn pages(&self, expected: &Cells) -> Vec<Self> {
+        let days =
+            expected.keys().skip(PAGE_CELLS).step_by(PAGE_CELLS).filter_map(|cell| cell.day.parse::<NaiveDate>().ok());
+        let cuts: BTreeSet<NaiveDate> = days.collect();
+        let starts = [self.from].into_iter().chain(cuts.iter().copied().map(Some));
+        let ends = cuts.iter().map(NaiveDate::pred_opt).chain([self.to]);
+        starts.zip(ends).map(|(from, to)| Self { from, to, ..self.clone() }).collect()
+    }
+}
+
+fn clause(keyword: &str, parts: &[String], separator: &str) -> String {
+    if parts.is_empty() { String::new() } else { format!(" {keyword} {}", parts.join(separator)) }
+}
+
+impl ReportShape<'_> {
+    /// Its columns are called `c0`, `c1` and so on.
+    fn as_with_query(&self) -> String {
+        let names: Vec<String> = (0..self.columns.len()).map(|place| format!("c{place}")).collect();
+        format!("with holdfast_report ({}) as ({}\n)", names.join(", "), self.report.written)
+    }
+
+    /// One row for each currency: that, the number of sellers, the first and last day, and the revenue.
+    pub fn trial_query(&self) -> String {
+        let (day, amount) = (format!("cast(c{} as date)", self.time.value), self.values[0].column);
+        let currency = self.currency.value.map_or("''".into(), |column| format!("c{column}"));
+        let sellers = self.seller.value.map_or("1".into(), |column| format!("count(distinct c{column})"));
+        let groups = clause("group by", &Vec::from_iter(self.currency.value.map(|_| "1 order by 1".to_owned())), "");
+        let shown =
+            [self.time.value].into_iter().chain(self.seller.value).map(|column| format!("c{column} is not null"));
+        let filter = clause("where", &shown.collect::<Vec<_>>(), " and ");
+        let selected = format!("{currency}, {sellers}, min({day}), max({day}), sum(c{amount})");
+        format!("{} select {selected} from holdfast_report{filter}{groups} limit 10", self.as_with_query())
+    }
+
+    pub fn database_query(&self, choice: &CellChoice) -> String {
+        let day = format!("cast(c{} as date)", self.time.value);
+        let keys: Vec<String> =
+            [day.clone()].into_iter().chain(self.key_columns().map(|column| format!("c{column}"))).collect();
+        let sums = self.values.iter().map(|value| format!(", sum(c{})", value.column)).collect::<String>();
+        let escapes = if self.report.server == SourceKind::Postgres { "\\" } else { "\\\\" };
+        let sellers: Vec<_> =
+            choice.sellers.iter().map(|it| format!("'{}'", it.replace('\\', escapes).replace('\'', "''"))).collect();
+        let mut conditions = choice.conditions(&day);
+        conditions.extend(
+            self.seller.value.filter(|_| !sellers.is_empty()).map(|it| format!("c{it} in ({})", sellers.join(", "))),
+        );
+        let (with, keys, filter) = (self.as_with_query(), keys.join(", "), clause("where", &conditions, " and "));
+        format!("{with} select {keys}{sums} from holdfast_report{filter} group by {keys} limit {}", MOST_CELLS + 1)
+    }
+
+    /// It reads the measures, as a dashboard does. The request's keys choose the sellers.
+    pub fn holdfast_query(&self, choice: &CellChoice) -> String {
+        let (day, name) = ("date(window_start)", |column: usize| sql_name(&self.columns[column].name));
+        let keys = [day.to_owned()].into_iter().chain(self.key_columns().map(name)).collect::<Vec<_>>().join(", ");
+        let measures = self.values.iter().map(|value| format!(", measure({})", name(value.column))).collect::<String>();
+        format!(
+            "select {keys}{measures} from measures_day{} group by {keys}",
+            clause("where", &choice.conditions(day), " and ")
+        )
+    }
+
+    fn key_columns(&self) -> impl Iterator<Item = usize> {
+        self.seller.value.into_iter().chain(self.groups())
+    }
+
+    /// Of either query.
+    pub fn cells(&self, rows: Vec<Vec<String>>) -> Cells {
+        let cell = |row: Vec<String>| {
+            let mut fields = row.into_iter();
+            let day = fields.next().unwrap_or_default();
+            let seller = self.seller.value.and_then(|_| fields.next()).unwrap_or_default();
+            let groups = fields.by_ref().take(self.groups().count()).map(|value| match value.as_str() {
+                "t" | "true" => "1".into(),
+                "f" | "false" => "0".into(),
+                _ => value,
+            });
+            (CellName { day, seller, groups: groups.collect() }, fields.collect())
+        };
+        rows.into_iter().map(cell).collect()
+    }
+
+    /// Can no dashboard show it?
+    pub fn is_nowhere(&self, cell: &CellName) -> bool {
+        cell.day.is_empty() || cell.day.starts_with("0000") || self.seller.value.is_some() && cell.seller.is_empty()
+    }
+}
+
+/// A cell without rows is zero.
+fn agree(one: Option<&CellValues>, other: Option<&CellValues>) -> bool {
+    let number = |cell: Option<&CellValues>, place: usize| match cell.and_then(|values| values.get(place)) {
+        Some(text) if !text.is_empty() => text.parse::<f64>().unwrap_or(f64::NAN),
+        _ => 0.0,
+    };
+    let count = one.or(other).map_or(0, Vec::len);
+    (0..count).all(|place| (number(one, place) - number(other, place)).abs() <= TOLERANCE)
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CellDifference {
+    pub database: Option<CellValues>,
+    pub holdfast: Option<CellValues>,
+}
+
+#[derive(Debug, Default)]
+pub struct CellComparison {
+    pub agreed: usize,
+    pub differences: BTreeMap<CellName, CellDifference>,
+    /// Each with what holdfast had last. `None`: nothing was compared yet.
+    open: Option<BTreeMap<CellName, Option<CellValues>>>,
+}
+
+impl CellComparison {
+    /// `holdfast`: read after `database`, and as of a later time. That in turn was read after the last round.
+    pub fn add_round(&mut self, database: &Cells, holdfast: &Cells) {
+        let before = self.open.take();
+        let names: BTreeSet<&CellName> = match &before {
+            Some(open) => open.keys().collect(),
+            None => database.keys().chain(holdfast.keys()).collect(),
+        };
+        let open = self.open.insert(BTreeMap::new());
+        for name in names {
+            let (database, holdfast) = (database.get(name), holdfast.get(name));
+            if agree(database, holdfast) {
+                self.agreed += 1;
+            } else if before.as_ref().is_some_and(|before| before[name].as_ref() == holdfast) {
+                self.differences
+                    .insert(name.clone(), CellDifference { database: database.cloned(), holdfast: holdfast.cloned() });
+            } else {
+                open.insert(name.clone(), holdfast.cloned());
+            }
+        }
+    }
+
+    /// Those that are not settled.
+    pub fn open(&self) -> impl DoubleEndedIterator<Item = &CellName> {
+        self.open.iter().flat_map(BTreeMap::keys)
+    }
+
+    /// For the next round. `None`: all cells are settled.
+    pub fn narrowed(&self, choice: &CellChoice) -> Option<CellChoice> {
+        let (first, last) = (self.open().next()?, self.open().next_back()?);
+        Some(CellChoice { from: first.day.parse().ok(), to: last.day.parse().ok(), ..choice.clone() })
+    }
+}

@@ -1,0 +1,292 @@
+//! Rewrites a report so that holdfast computes what its database does. Pure.
+//!
+//! Invariant: what it does not know stays as it is, for the planner to refuse. Where it has to guess, it says so.
+
+use std::ops::ControlFlow;
+
+use holdfast_capture::source_settings::SourceKind;
+use holdfast_config::{Layers, Loaded};
+use holdfast_model::collation::Collation;
+use holdfast_model::schema::MAX_COLUMN_PRECISION;
+use holdfast_model::window::Calendar;
+use holdfast_query::mysql::{ConnectionFacts, translated};
+use sqlparser::ast::{
+    BinaryOperator, DataType, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, JoinOperator, ObjectName, Query,
+    Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
+};
+
+use super::kinds::{ReportScope, ValueKind};
+use super::syntax::{as_call, as_column, as_number, as_text, bare, call, cast, in_lines, text};
+use super::{OwnNames, Report};
+
+/// Of a `numeric` that declares none. A product of two can still be stored.
+const ANY_SCALE: i64 = 9;
+
+struct Rewriter<'a> {
+    scope: &'a ReportScope<'a>,
+    server: SourceKind,
+    remarks: &'a mut Vec<String>,
+}
+
+/// Its names are still the database's.
+pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut Vec<String>) -> Result<Query, String> {
+    let mut query = report.query.clone();
+    query.visit(&mut Rewriter { scope, server: report.server, remarks }).break_value().map_or(Ok(query), Err)
+}
+
+impl VisitorMut for Rewriter<'_> {
+    /// Why holdfast would compute something else.
+    type Break = String;
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<String> {
+        if let TableFactor::Table { name, index_hints, .. } = factor {
+            name.0.drain(..name.0.len() - 1);
+            index_hints.clear();
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<String> {
+        // A column that gets a collation would lose its name.
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) = item
+                && let Some((_, alias)) = as_column(expr)
+            {
+                *item = SelectItem::ExprWithAlias { alias: alias.clone(), expr: expr.clone() };
+            }
+        }
+        let used = select.from.iter().flat_map(|from| &from.joins).filter_map(|join| match &join.join_operator {
+            JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => {
+                Some(on)
+            }
+            JoinOperator::Right(on) | JoinOperator::RightOuter(on) => Some(on),
+            _ => None,
+        });
+        let mut names = used
+            .flat_map(|on| if let JoinConstraint::Using(names) = on { &names[..] } else { &[] })
+            .filter_map(|it| it.0.last()?.as_ident());
+        match names.find(|name| self.collation(&Expr::Identifier((*name).clone())).is_some()) {
+            Some(name) => ControlFlow::Break(format!(
+                "write `on` in place of `using ({name})`, so that the join keeps its collation"
+            )),
+            None => ControlFlow::Continue(()),
+        }
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
+        if let Expr::CompoundIdentifier(parts) = expr {
+            parts.drain(..parts.len().saturating_sub(2));
+        }
+        if self.server != SourceKind::Postgres {
+            return self.of_mysql(expr);
+        }
+        if let Some(new) = self.of_postgres(expr) {
+            *expr = new;
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Each step is a key, or a place in an array.
+fn json_path<'a>(steps: impl IntoIterator<Item = &'a str>) -> Expr {
+    let step = |step: &str| match step.parse::<u32>() {
+        Ok(place) => format!("[{place}]"),
+        Err(_) => format!(".{}", serde_json::Value::from(step)),
+    };
+    text(&format!("${}", steps.into_iter().map(step).collect::<String>()))
+}
+
+impl Rewriter<'_> {
+    /// A view with an owner compares bytes. But a value that names a collation keeps it, through functions and subqueries.
+    fn of_mysql(&mut self, expr: &mut Expr) -> ControlFlow<String> {
+        match expr {
+            Expr::Value(value) => {
+                if let Value::DoubleQuotedString(text) = &mut value.value {
+                    value.value = Value::SingleQuotedString(std::mem::take(text));
+                }
+            }
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => {
+                if let Some(collation) = self.collation(expr) {
+                    let collation = ObjectName::from(vec![Ident::new(collation.name())]);
+                    *expr = Expr::Collate { expr: Box::new(expr.clone()), collation };
+                }
+            }
+            // The query's own collation wins.
+            Expr::Collate { expr: inner, .. } if matches!(**inner, Expr::Collate { .. }) => {
+                **inner = bare(inner).clone()
+            }
+            Expr::BinaryOp { left, right, .. } => {
+                for (one, other) in [(&left, &right), (&right, &left)] {
+                    let is_enum = self.scope.column(one).is_some_and(|found| found.column.has_all_values);
+                    if is_enum && self.scope.kind(other).is_some_and(ValueKind::is_number) {
+                        return ControlFlow::Break(format!(
+                            "{} is an enum: use its labels, not its numbers",
+                            bare(one)
+                        ));
+                    }
+                }
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Of a column, if it ignores case.
+    fn collation(&mut self, name: &Expr) -> Option<Collation> {
+        let found = *self.scope.columns(name).first().filter(|_| self.scope.kind(name) == Some(ValueKind::Text))?;
+        let (column, name) =
+            self.scope.tables[found.table].collations.iter().find(|(column, _)| *column == found.column.name)?;
+        if name.ends_with("_bin") {
+            return None;
+        }
+        let unknown =
+            |_: &_| self.remarks.push(format!("'{column}' is compared by its bytes, since holdfast lacks {name}"));
+        name.parse::<Collation>().inspect_err(unknown).ok()
+    }
+
+    fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {
+        use BinaryOperator::{Arrow, AtArrow, Divide, Eq, HashArrow, HashLongArrow, LongArrow, NotEq};
+        let function =
+            |op: &BinaryOperator| if matches!(op, Arrow | HashArrow) { "json_extract" } else { "json_value" };
+        match expr {
+            Expr::Cast { expr, data_type, .. } => self.cast(expr, data_type),
+            Expr::BinaryOp { left, op: Divide, right } => {
+                self.quotient(expr, [left, right].map(|it| self.scope.kind(it)))
+            }
+            Expr::BinaryOp { left, op: op @ (Arrow | LongArrow), right } => {
+                let path = match as_text(right) {
+                    Some(key) => text(&format!("$.{}", serde_json::Value::from(key))),
+                    None => json_path([as_number(right)?]),
+                };
+                Some(call(function(op), [*left.clone(), path]))
+            }
+            Expr::BinaryOp { left, op: op @ (HashArrow | HashLongArrow), right } => {
+                let steps = as_text(right)?.strip_prefix('{')?.strip_suffix('}')?.split(',');
+                Some(call(function(op), [*left.clone(), json_path(steps.map(|step| step.trim().trim_matches('"')))]))
+            }
+            Expr::BinaryOp { left, op: AtArrow, right } => Some(call("json_contains", [*left.clone(), *right.clone()])),
+            Expr::AtTimeZone { timestamp, time_zone: to } => {
+                let Expr::AtTimeZone { timestamp, time_zone: from } = bare(timestamp) else { return None };
+                self.scope.column(timestamp).filter(|found| !found.column.has_zone)?;
+                Some(call("convert_tz", [timestamp, from, to].map(|argument| *argument.clone())))
+            }
+            Expr::AnyOp { left, compare_op: Eq, right, .. } => in_list(left, right, false),
+            Expr::AllOp { left, compare_op: NotEq, right } => in_list(left, right, true),
+            _ => {
+                let found = as_call(expr)?;
+                let (first, rest) = found.arguments.split_first()?;
+                let with_path = |name| {
+                    Some(call(
+                        name,
+                        [(*first).clone(), json_path(rest.iter().map(|it| as_text(it)).collect::<Option<Vec<_>>>()?)],
+                    ))
+                };
+                match found.name.as_str() {
+                    "to_timestamp" if rest.is_empty() => Some(call("from_unixtime", [(*first).clone()])),
+                    "json_extract_path" | "jsonb_extract_path" => with_path("json_extract"),
+                    "json_extract_path_text" | "jsonb_extract_path_text" => with_path("json_value"),
+                    _ => None,
+                }
+            }
+        }
+    }
+
+    /// PostgreSQL drops the remainder of whole numbers.
+    fn quotient(&mut self, quotient: &Expr, sides: [Option<ValueKind>; 2]) -> Option<Expr> {
+        if sides.iter().flatten().any(|kind| !kind.is_whole()) {
+            return None;
+        }
+        let [Some(left), Some(right)] = sides else {
+            self.remarks
+                .push(format!("{quotient} keeps its fraction. If both sides are whole numbers, the database drops it"));
+            return None;
+        };
+        self.remarks.push(format!("{quotient} drops its remainder, as in the database"));
+        let kind = if left.max(right) == ValueKind::Int { DataType::Int(None) } else { DataType::BigInt(None) };
+        Some(cast(call("trunc", [quotient.clone()]), kind))
+    }
+
+    fn cast(&mut self, expr: &Expr, data_type: &DataType) -> Option<Expr> {
+        let decimal = |scale| DataType::Decimal(ExactNumberInfo::PrecisionAndScale(MAX_COLUMN_PRECISION.into(), scale));
+        let kind = match (data_type, ValueKind::of_type(data_type)) {
+            (DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None), _) => {
+                match self.scope.kind(expr) {
+                    Some(ValueKind::Decimal) => return Some(Expr::Nested(Box::new(bare(expr).clone()))),
+                    Some(ValueKind::Int | ValueKind::BigInt) => decimal(0),
+                    _ => {
+                        self.remarks.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
+                        decimal(ANY_SCALE)
+                    }
+                }
+            }
+            (DataType::Interval { .. }, _) => {
+                let value = Box::new(text(as_text(expr)?));
+                let (leading_field, leading_precision, last_field, fractional_seconds_precision) = Default::default();
+                return Some(Expr::Interval(Interval {
+                    value,
+                    leading_field,
+                    leading_precision,
+                    last_field,
+                    fractional_seconds_precision,
+                }));
+            }
+            (DataType::Array(_), _) => return Some(expr.clone()),
+            (DataType::Custom(..), Some(ValueKind::Decimal)) => decimal(2),
+            // An enum.
+            (DataType::Custom(..), None) | (DataType::Uuid | DataType::JSON | DataType::JSONB, _) => DataType::Text,
+            (_, Some(ValueKind::Int)) => DataType::Int(None),
+            (_, Some(ValueKind::Double)) => DataType::DoublePrecision,
+            _ => return None,
+        };
+        Some(cast(expr.clone(), kind))
+    }
+}
+
+fn in_list(value: &Expr, array: &Expr, negated: bool) -> Option<Expr> {
+    let Expr::Array(array) = bare(array) else { return None };
+    Some(Expr::InList { expr: Box::new(value.clone()), list: array.elem.clone(), negated })
+}
+
+struct Renamer<'a> {
+    names: &'a OwnNames,
+    quote: char,
+}
+
+impl VisitorMut for Renamer<'_> {
+    type Break = ();
+
+    fn pre_visit_ident(&mut self, name: &mut Ident) -> ControlFlow<()> {
+        name.value = self.names.of(&name.value).to_owned();
+        name.quote_style = name.quote_style.map(|_| self.quote);
+        ControlFlow::Continue(())
+    }
+}
+
+/// For a view.
+pub fn query_text(query: &Query, names: &OwnNames, server: SourceKind) -> Result<String, String> {
+    let (mut query, is_postgres) = (query.clone(), server == SourceKind::Postgres);
+    let _ = query.visit(&mut Renamer { names, quote: if is_postgres { '"' } else { '`' } });
+    if is_postgres {
+        return Ok(in_lines(&query.to_string()));
+    }
+    // The parser has read the escapes, and does not write them again.
+    let written = query.to_string().replace('\\', "\\\\");
+    let config = Loaded::new(Layers::new(None, [])).map_err(|error| error.to_string())?.config;
+    let (user, database, limits) = (String::new(), String::new(), config.mysql.limits);
+    let facts =
+        ConnectionFacts { id: 0, user, database, calendar: Calendar::utc(), collation: Collation::Bytes, limits };
+    translated(&written, facts).map(|sql| in_lines(&sql))
+}
+
+/// For a metric, whose columns have no table before them.
+pub fn metric_text(expr: &Expr, names: &OwnNames) -> String {
+    let mut expr = expr.clone();
+    let _ = sqlparser::ast::visit_expressions_mut(&mut expr, |part| {
+        if let Expr::CompoundIdentifier(parts) = part {
+            *part = Expr::Identifier(parts[parts.len() - 1].clone());
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    let _ = expr.visit(&mut Renamer { names, quote: '"' });
+    expr.to_string()
+}

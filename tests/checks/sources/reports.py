@@ -1,0 +1,190 @@
+"""Hands reports to `init --sql`, and has `prove` compare each with its database, before and after random changes.
+
+Then plain `init` gets shops that no table with inherited columns can give. holdfast runs what init has written.
+"""
+
+import argparse
+import os
+import random
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.checks.harness import FailureError, Server
+from tests.checks.sources.database import Database
+from tests.checks.sources.dialect import AnyDatabase
+from tests.checks.sources.postgres import PASSWORD, Postgres
+
+# "…" stands for a quoted name.
+SCHEMA = [
+    'create table products (id int primary key, "sellerId" int not null, secret_key varchar(9), details {json})',
+    'create table "order" (id int primary key, state varchar(12), currency varchar(3) not null, "Paid at" {time})',
+    "create table items (id int primary key, order_id int not null, product_id int, quantity int, cents int, "
+    'rebate {fraction}, foreign key (order_id) references "order" (id) on delete cascade)',
+    "create table payouts (seller_id int not null, paid_on date, amount decimal(12,2))",
+]
+TABLES = ["products", '"order"', "items", "payouts"]
+JOINED = 'from items i join "order" o on o.id = i.order_id join products p on p.id = i.product_id'
+
+
+@dataclass
+class Report:
+    sql: str
+    # Parts of the configuration. One that begins with ! must be absent.
+    written: list[str]
+
+
+OF_BOTH = [
+    Report(
+        f"""select p."sellerId" as seller, date(o."Paid at") as day, o.currency,
+        sum(quantity * cents) / 100.0 as revenue, count(distinct o.id) as orders
+        {JOINED} where o.state <> 'cancelled' group by 1, 2, 3 order by 2; -- the end""",
+        ["maintained = true", 'partition_by = "sellerId"', "!secret_key", "!rebate", "[measure.orders]"],
+    ),
+    Report(
+        "select seller_id, paid_on, sum(amount) from payouts where amount > 2 group by 1, 2",
+        ["!maintained", 'where = "amount > 2"'],
+    ),
+    Report(
+        """select o."Paid at", i.cents as price from items i left join "order" o on o.id = i.order_id
+        union all select paid_on, -amount from payouts""",
+        ['owner = "shop"', "!products"],
+    ),
+    Report(
+        f"""select p."sellerId", date(o."Paid at"), sum(cents) as revenue {JOINED} group by 1, 2 having count(*) > 1""",
+        ["HAVING"],
+    ),
+]
+OF_POSTGRES = Report(
+    f"""select (p.details -> 'maker' ->> 'id')::int4 as seller, date_trunc('day', o."Paid at")::date as day,
+    round(sum(i.cents / 7 * (1 - i.rebate::numeric) + (p.details #>> '{{fees,0}}')::numeric), 2) as revenue
+    {JOINED.replace("items", "public.items")} where o.state = any (array['paid', 'Paid'::text]) group by 1, 2""",
+    ["json_value", "trunc("],
+)
+OF_COLLATIONS = Report(
+    """with o as (select id, "Paid at", coalesce(state, 'new') as stage from "order" where left(state, 1) <> 'C')
+    select date("Paid at") as day, stage, sum(cents) as revenue, sum(locate('P', stage) > 0) as paid_items
+    from o join items on order_id = o.id where stage <> 'NEW ' group by 1, 2""",
+    ["[measure.paid_items]"],
+)
+OF_MYSQL = Report(
+    f"""select p.sellerId as seller, date_format(o."Paid at", '%Y-%m-%d') day,
+    ifnull(sum(if(i.quantity, cents div 7, json_value(p.details, '$.maker.id') + 1)), 0) / 100 as revenue
+    {JOINED.replace("items", "shop.items")} where o.state in ('PAID', 'it\\'s') group by 1, 2""",
+    ["utf8mb4_"],
+)
+
+
+class Marketplace:
+    def __init__(self, database: AnyDatabase) -> None:
+        self.database, self.dice, self.is_postgres = database, random.Random(1), isinstance(database, Postgres)
+        self.url = f"{'postgres' if self.is_postgres else 'mysql'}://holdfast@127.0.0.1:{database.port}/shop"
+        types = {"time": "timestamptz", "json": "jsonb", "fraction": "real"}
+        if not self.is_postgres:
+            types = {"time": "datetime", "json": "json", "fraction": "double"}
+            user = "holdfast@'127.0.0.1'"
+            database.sql(f"create user if not exists {user} identified by '{PASSWORD}'", f"grant all on *.* to {user}")
+            database.sql("create database shop character set utf8mb4", "use shop")
+        for statement in SCHEMA:
+            database.sql(self.in_dialect(statement.format(**types)))
+        if self.is_postgres:
+            database.sql(*(f"alter table {table} replica identity full" for table in TABLES))
+            database.sql("grant select on all tables in schema public to holdfast")
+            database.sql(f"create publication holdfast for table {', '.join(TABLES)}")
+        self.change(300)
+
+    def in_dialect(self, sql: str) -> str:
+        return sql if self.is_postgres else sql.replace('"', "`")
+
+    def change(self, count: int) -> None:
+        for _ in range(count):
+            self.database.accepts(self.dice.choice(self.changes()))
+
+    def changes(self) -> list[str]:
+        number, pick = self.dice.randrange, self.dice.choice
+        day = f"2026-11-0{1 + number(5)}"
+        time, state = pick([f"'{day} {number(24)}:30:00'"] * 9 + ["null"]), pick(["paid", "Paid", "cancelled", "new"])
+        details = f"""'{{"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25]}}'"""
+        item = f"{number(400)}, {number(30)}, {number(10)}, {number(4)}, {number(5000)}, 0.{number(3)}"
+        order = self.in_dialect('"order"')
+        return [
+            f"insert into products values ({number(9)}, {number(4)}, 'made-up', {details})",
+            f"insert into {order} values ({number(30)}, '{state}', '{pick(['EUR', 'JPY'])}', {time})",
+            *[f"insert into items values ({item})"] * 4,
+            f"insert into payouts values ({number(4)}, '{day}', {number(5)})",
+            self.in_dialect(f'update products set "sellerId" = {number(4)} where id = {number(20)}'),
+            self.in_dialect(f"""update "order" set state = '{state}', "Paid at" = {time} where id = {number(30)}"""),
+            f"update items set cents = {number(5000)}, product_id = {number(10)} where id = {number(400)}",
+            f"delete from {pick([order, 'items', 'items', 'products'])} where id = {number(150)}",
+            f"delete from payouts where amount = {number(40)} and seller_id = {number(4)}",
+        ]
+
+    @contextmanager
+    def running(self, binary: str, *flags: str | Path) -> Iterator[tuple[Server, str]]:
+        """With what init has said."""
+        with tempfile.TemporaryDirectory() as folder, Server(binary, Path(folder)) as holdfast:
+            init = holdfast.run("init", self.url, "--force", "--output", holdfast.config, *flags)
+            if init.returncode != 0:
+                raise FailureError(f"init {flags} fails: {init.stdout}{init.stderr}")
+            holdfast.start()
+            yield holdfast, init.stdout
+        if self.is_postgres:
+            self.database.sql("select pg_drop_replication_slot(slot_name) from pg_replication_slots where not active")
+
+
+def prove(holdfast: Server, file: Path, code: int, *flags: str) -> str:
+    done = holdfast.run("prove", file, "--config", holdfast.config, *flags, timeout=120)
+    if done.returncode != code:
+        config = holdfast.config.read_text()
+        raise FailureError(f"prove ends with {done.returncode}, not {code}: {done.stdout}{done.stderr}\n{config}")
+    return done.stdout
+
+
+def check_report(shop: Marketplace, binary: str, report: Report, file: Path) -> None:
+    file.write_text(shop.in_dialect(report.sql))
+    with shop.running(binary, "--sql", file) as (holdfast, said):
+        config = holdfast.config.read_text()
+        for part in report.written:
+            if (part.removeprefix("!").lower() in config.lower()) == part.startswith("!"):
+                raise FailureError(f"'{part}' does not hold for:\n{config}")
+        if "In the database it gives a revenue of" not in said:
+            raise FailureError(f"there is no trial result: {said}")
+        before = prove(holdfast, file, 0)
+        shop.change(150)
+        print(before.strip(), "|", prove(holdfast, file, 0).strip(), flush=True)
+
+
+def check_guess(shop: Marketplace, binary: str, file: Path) -> None:
+    """The seller is on the product, and the time on the order."""
+    with shop.running(binary, "--amount", "quantity * cents") as (holdfast, said):
+        if "unsure: rows count whose" not in said or "Unconfirmed" not in holdfast.config.read_text():
+            raise FailureError(f"new orders count, and it does not say so: {said}")
+        query = said.split("give to --sql:\n\n")[1].split("\n\n")[0]
+        file.write_text(query)
+        prove(holdfast, file, 0)
+        file.write_text(query.replace("group by", "and i.quantity <> 2 group by"))
+        differences = prove(holdfast, file, 10, "--from", "2026-11-02", "--to", "2026-11-02")
+        if "2026-11-02" not in differences or "2026-11-03" in differences:
+            raise FailureError(f"other days than the chosen one are compared: {differences}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("kind", help="a kind of scripts/services, such as mariadb or postgres")
+    options = parser.parse_args()
+    os.environ |= {"HOLDFAST_DB_PASSWORD": PASSWORD, "HOLDFAST_CLUSTER__PARTITIONS": "4"}
+    with tempfile.TemporaryDirectory() as folder:
+        is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
+        with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
+            shop = Marketplace(database)
+            for report in [*OF_BOTH, OF_POSTGRES] if is_postgres else [*OF_BOTH, OF_MYSQL, OF_COLLATIONS]:
+                check_report(shop, options.binary, report, file)
+            check_guess(shop, options.binary, file)
+    print("all reports equal the database")
+
+
+if __name__ == "__main__":
+    main()

@@ -24,6 +24,7 @@ from tests.checks.dashboards.screenshots import TIMEOUT, Browser
 from tests.checks.harness import CSV, FailureError, Server, cpu_seconds, document, kill, wait
 
 GOAL_MS, TILES = 300, 8
+DASHBOARDS = ["metrics", "maintained", "views"]
 BATCH, PRODUCTS = 20_000, 200
 RATES = {"USD": 5.4, "JPY": 0.035}
 CONFIG = '''
@@ -80,9 +81,38 @@ windows = ["hour", "day"]
 [[view]]
 name = "lines"
 owner = "seller_id"
-sql = """select o.seller_id, o.order_id, o.sold_at, o.currency, status, buyer_id, category, price
+sql = """select o.seller_id, o.order_id, o.sold_at, o.currency, status, buyer_id, category, price, line
 from orders o join items i on i.seller_id = o.seller_id and i.order_id = o.order_id
 join products p on p.product_id = i.product_id"""
+[[view]]
+name = "kept_lines"
+maintained = true
+owner = "seller_id"
+time = "sold_at"
+sql = "select seller_id, sold_at, currency, status, category, price, line from lines"
+[[metric]]
+name = "kept"
+table = "kept_lines"
+group_by = ["category", "currency"]
+select = [
+  "sum(price) as price", "count(*) as items", "count(*) filter (where line = 0) as placed",
+  "count(*) filter (where line = 0 and status <> 'paid') as shipped",
+  "count(*) filter (where line = 0 and status = 'delivered') as delivered",
+]
+windows = ["hour", "day"]
+[[view]]
+name = "buyer_months"
+maintained = true
+owner = "seller_id"
+time = "month"
+sql = """select seller_id, month, min(month) over (partition by seller_id, buyer_id) as cohort
+from (select distinct seller_id, buyer_id, date_trunc('month', sold_at) as month from orders) m"""
+[[metric]]
+name = "retention"
+table = "buyer_months"
+group_by = ["cohort"]
+select = ["count(*) as buyers"]
+windows = ["day"]
 [money]
 currency = "BRL"
 rates = "rates"
@@ -98,6 +128,7 @@ shipped = { from = "lines", value = "count(distinct order_id) filter (where stat
 delivered = { from = "lines", value = "count(distinct order_id) filter (where status = 'delivered')" }
 basket = { value = "line_revenue / placed" }
 buyers = { from = "lines", value = "count(distinct buyer_id)" }
+kept_basket = { value = "kept.price / kept.placed" }
 [dimension]
 product_id = { names = "products.name" }
 [[dashboard]]
@@ -113,6 +144,13 @@ tiles = [
   { figures = ["line_revenue", "placed", "basket", "buyers"] }, { series = "line_revenue" },
   { breakdown = "line_revenue", by = "category" }, { funnel = ["placed", "shipped", "delivered"] },
   { cohorts = "buyers" },
+]
+[[dashboard]]
+name = "maintained"
+tiles = [
+  { figures = ["kept.price", "kept.placed", "kept_basket", "kept.items"] }, { series = "kept.price" },
+  { breakdown = "kept.price", by = "category" }, { funnel = ["kept.placed", "kept.shipped", "kept.delivered"] },
+  { cohorts = "retention.buyers", by = "cohort" },
 ]
 '''
 # A task that is queued in an animation frame runs after that frame's layout and paint.
@@ -283,7 +321,7 @@ def main() -> None:
             print(f"{shop.sold.total():,} orders. Milliseconds: median (least to most) of {options.loads} loads.\n")
             print("| dashboard over | seller's orders | first load | drawn | scripts have run | route alone |")
             print("|---" * 6 + "|")
-            for dashboard, seller in itertools.product(["metrics", "views"], sizes):
+            for dashboard, seller in itertools.product(DASHBOARDS, sizes):
                 try:
                     cells, is_met = measure(shop, browser, dashboard, seller, options)
                 except FailureError as error:
@@ -292,7 +330,7 @@ def main() -> None:
                 missed += not is_met
         finally:
             kill(browser.process)
-    sys.exit(f"\n{missed} of {2 * len(sizes)} rows miss the goal of {GOAL_MS} ms" if missed else None)
+    sys.exit(f"\n{missed} of {len(DASHBOARDS) * len(sizes)} rows miss the goal of {GOAL_MS} ms" if missed else None)
 
 
 if __name__ == "__main__":

@@ -61,6 +61,19 @@ partition_by = "merchant"
 time = "booked_at"
 columns = {{ id = "int", merchant = {{ type = "int", from = ["seller"] }}, cents = "int", booked_at = "timestamp" }}
 
+[[view]]
+name = "lines"
+maintained = true
+owner = "merchant"
+time = "ordered_at"
+sql = "select merchant, b.ordered_at, cents from items join baskets b on b.id = basket where b.status = 'paid'"
+
+[[metric]]
+name = "joined"
+table = "lines"
+select = ["sum(cents) as cents"]
+windows = ["day"]
+
 [[metric]]
 name = "sold"
 table = "items"
@@ -90,7 +103,7 @@ order_value = {{ value = "sold.cents / sold.baskets" }}
 [[dashboard]]
 name = "seller"
 tiles = [
-    {{ figures = ["sold.cents", "sold.baskets", "order_value", "sold.buyers", "all_payments.total"] }},
+    {{ figures = ["sold.cents", "joined.cents", "sold.baskets", "order_value", "sold.buyers", "all_payments.total"] }},
     {{ series = "sold.cents" }},
     {{ breakdown = "sold.cents", by = "channel" }},
     {{ breakdown = "products.cents", by = "category" }},

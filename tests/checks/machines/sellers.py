@@ -112,8 +112,12 @@ class Sellers:
             self.counts["retried"] += len(troubles)
 
     def compare(self, seller: int, dashboard: Json) -> None:
-        """The first figure has all commits until its time. Of later ones it may lack a stretch (I1)."""
-        tile, first_day, last_day = dashboard["tiles"][0], dashboard["from"], dashboard["to"]
+        """The first two figures are the sales: by inherited columns, and by a maintained view."""
+        for tile in dashboard["tiles"][:2]:
+            self.compare_sales(seller, tile, dashboard["from"], dashboard["to"])
+
+    def compare_sales(self, seller: int, tile: Json, first_day: str, last_day: str) -> None:
+        """It has all commits until its time. Of later ones it may lack a stretch (I1)."""
         if "problem" in tile or not tile["quality"]["exact"]:
             return
         states = self.marketplace.states(seller, first_day, last_day, unix_time(tile["quality"]["as_of"]))
@@ -144,16 +148,17 @@ class Sellers:
         for seller in SUBSCRIBERS:
             if not (dashboard := self.shown.get(seller)) or lack(200, dashboard):
                 return f"seller {seller} is shown {dashboard}"
-            tile = dashboard["tiles"][0]
             (cents,) = self.marketplace.states(seller, dashboard["from"], dashboard["to"], time.time())
-            if not tile["quality"]["exact"] or int(tile["sets"][0]["value"] or 0) != cents:
-                return f"seller {seller} has {cents}, and is shown {tile}"
+            for tile in dashboard["tiles"][:2]:
+                if not tile["quality"]["exact"] or int(tile["sets"][0]["value"] or 0) != cents:
+                    return f"seller {seller} has {cents}, and is shown {tile}"
         return None
 
     def check_payouts(self) -> None:
         """Sales and payouts change in one transaction, so a consistent answer has both changes or none."""
-        sql = "select (select sum(cents) from sold_day) as sold, (select sum(cents) from paid_out_day) as paid_out"
         while not self.is_over.wait(0.5):
+            sales = random.choice(["sold_day", "joined_day"])
+            sql = f"select (select sum(cents) from {sales}) as sold, (select sum(cents) from paid_out_day) as paid_out"
             seller, node = some_seller(), self.balancer.in_random_order()[0]
             status, content = node.exchange(
                 "POST", "/api/v1/query", {"sql": sql, "require": "consistent"}, access(seller)

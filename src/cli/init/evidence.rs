@@ -118,7 +118,7 @@ fn labels_in(comment: &str) -> BTreeMap<i64, String> {
 fn by_labels(labels: BTreeMap<i64, String>, reason: String) -> Option<UnsoldStatuses> {
     let numbers: Vec<i64> =
         labels.iter().filter(|(_, label)| cancelled::is_unsold(label)).map(|(number, _)| *number).collect();
-    (!numbers.is_empty()).then(|| UnsoldStatuses { numbers, reason })
+    (!numbers.is_empty()).then_some(UnsoldStatuses { numbers, reason })
 }
 
 /// `rows`: each with its status and its time of payment.

@@ -171,7 +171,8 @@ impl ProveArgs {
                 )));
             }
             let mut expected = shape.cells(rows);
-            nowhere = nowhere.max(expected.extract_if(.., |cell, _| shape.is_nowhere(cell)).count());
+            nowhere = nowhere.max(expected.keys().filter(|cell| shape.is_nowhere(cell)).count());
+            expected.retain(|cell, _| !shape.is_nowhere(cell));
             comparison.add_round(&expected, &of_holdfast(&client, &shape, &choice.pages(&expected)).await?);
             let Some(narrowed) = comparison.narrowed(&choice) else { break };
             choice = narrowed;

@@ -246,12 +246,12 @@ impl OwedRows {
     /// The earliest ones. They stay owed.
     pub fn due(&self, partition: PartitionId) -> Result<DueRows> {
         let (all, mut bytes) = (&self.shares[usize::from(partition.0)].rows, 0);
-        let fits = |(row, _): &(&Box<[u8]>, &i64)| {
+        let fits = |(row, _): &(&[u8], &i64)| {
             let has_room = bytes < self.limits.batch_bytes;
             bytes += row.len();
             has_room
         };
-        let chosen: Vec<_> = all.iter().take_while(fits).collect();
+        let chosen: Vec<_> = all.iter().map(|(row, weight)| (&**row, weight)).take_while(fits).collect();
         let (table, parser) = (&self.view.table, self.converter.parser());
         let decoded = self.converter.convert_rows(chosen.iter().map(|(row, _)| parser.parse(&row[DAY_BYTES..])))?;
         let mut columns: Vec<_> =

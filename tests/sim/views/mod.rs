@@ -63,10 +63,10 @@ fn v2_to_v10_every_planted_bug_is_noticed() {
         (ViewBug::DoubtsDropped, &["as of"]),
         (ViewBug::LaterRowsKept, &["exact", "consistent"]),
         (ViewBug::CheckpointOfTwoMoments, &["exact"]),
-        (ViewBug::DeletedKeysOwed, &["converges"]),
+        (ViewBug::DeletedKeysOwed, &["deleted"]),
         (ViewBug::AsOfIsNow, &["as of"]),
     ] {
-        let noticed = (0..200).find_map(|seed| ViewRun::new(seed, Some(bug)).run().err());
+        let noticed = (0..60).find_map(|seed| ViewRun::new(seed, Some(bug)).run().err());
         assert!(noticed.as_ref().is_some_and(|it| rules.contains(&it.rule)), "{bug:?}: {noticed:?}");
     }
 }

@@ -10,6 +10,7 @@ use holdfast::model::units::ByteSize;
 use holdfast::model::view_batch::ViewBatchStep;
 use holdfast::query::maintained::ViewLimits;
 use holdfast::tiers::archive::encoded_rows::EncodedRows;
+use holdfast::tiers::archive::rows_file::partition_keys;
 
 use super::ViewBug;
 use super::checks::{self, CheckedAnswers, ViewChecker};
@@ -52,6 +53,8 @@ pub struct ViewRun {
     checkpoints: Vec<Checkpoint>,
     sent: Vec<SentBatch>,
     sent_rows: u64,
+    /// Of those, the ones whose seller the task knew to be deleted.
+    deleted_rows: usize,
     checker: ViewChecker,
 }
 
@@ -80,6 +83,7 @@ impl ViewRun {
             checkpoints: Vec::new(),
             sent: Vec::new(),
             sent_rows: 0,
+            deleted_rows: 0,
             checker: ViewChecker::default(),
         }
     }
@@ -181,6 +185,7 @@ impl ViewRun {
 
     fn tick(&mut self, has_trouble: bool) -> Checked {
         self.advance(has_trouble);
+        ensure(self.deleted_rows == 0, "deleted", || "rows of a deleted seller were published".into())?;
         let partition = PartitionId(self.random.below(PARTITIONS.into()) as u16);
         match self.random.percent(50) {
             true => self.checker.check(&mut self.cluster, &self.market, partition),
@@ -224,6 +229,7 @@ impl ViewRun {
             self.checker.on_batch(partition, ViewBatchStep::of_batch(&batch)?.0.end, witness.clone());
             self.task.maintainer.on_answered(self.now_ms, partition);
             self.sent_rows += u64::from(batch.header.rows);
+            self.deleted_rows += self.deleted_rows_in(partition, &batch);
             // It may be lost, late, or published twice.
             let delays_ms: &[i64] = match self.random.below(if has_trouble { 50 } else { 1 }) {
                 1 => &[],
@@ -236,6 +242,16 @@ impl ViewRun {
             self.sent.extend(delays_ms.iter().map(sent));
         }
         Ok(())
+    }
+
+    fn deleted_rows_in(&self, partition: PartitionId, batch: &Batch) -> usize {
+        if batch.header.rows == 0 {
+            return 0;
+        }
+        let (table, deleted) =
+            (self.cluster.catalog.table(VIEW).unwrap(), &self.task.deleted_keys[usize::from(partition.0)]);
+        let rows = EncodedRows::new(&batch.header, ViewBatchStep::of_batch(batch).unwrap().1).decode(table).unwrap();
+        partition_keys(table, &rows).iter().filter(|key| deleted.contains(key)).count()
     }
 
     /// As if the owner did not look at its start.

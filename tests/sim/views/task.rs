@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use holdfast::model::batch::Batch;
-use holdfast::model::id::PartitionId;
+use holdfast::model::id::{Key, PartitionId};
 use holdfast::query::maintained::ViewLimits;
 use holdfast::query::maintained::dataflow::Dataflow;
 use holdfast::query::maintained::maintainer::{SavedView, ViewMaintainer};
@@ -39,6 +39,8 @@ pub struct ViewTask {
     pub maintainer: ViewMaintainer<MemoryStore>,
     /// By partition.
     listed: Vec<Witness>,
+    /// By partition: those that its owner knew of at its last listing.
+    pub deleted_keys: Vec<Arc<BTreeSet<Key>>>,
     /// The rows that verifications have found wrong.
     pub corrected: usize,
     bug: Option<ViewBug>,
@@ -52,7 +54,13 @@ impl ViewTask {
             Some(Checkpoint { saved, store }) => ViewMaintainer::resume(dataflow, limits, epoch, store, saved),
             None => ViewMaintainer::new(dataflow, limits, epoch, MemoryStore::default(), deleted),
         };
-        Self { maintainer: maintainer.unwrap(), listed: vec![Witness::new(); PARTITIONS.into()], corrected: 0, bug }
+        Self {
+            maintainer: maintainer.unwrap(),
+            listed: vec![Witness::new(); PARTITIONS.into()],
+            deleted_keys: vec![Arc::default(); PARTITIONS.into()],
+            corrected: 0,
+            bug,
+        }
     }
 
     pub fn checkpoint(&mut self) -> Option<Checkpoint> {
@@ -82,6 +90,7 @@ impl ViewTask {
                     && feed::is_counted(&catalog, owner.applied(), place, change)
                     && !is_undone
             });
+            self.deleted_keys[usize::from(partition.0)] = cluster.deleted_keys.clone();
             self.bug.iter().for_each(|bug| spoil(*bug, &mut listing, now_ms));
             self.maintainer.on_listing(now_ms, partition, listing)?;
         }

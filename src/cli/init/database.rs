@@ -221,7 +221,7 @@ pub trait SourceDatabase: Sized {
             schema.tables[table].is_empty = is_empty.unwrap_or(false);
         }
         // What the rows show may change the choice of tables. Each is sampled once, so this ends.
-        let (shop, query) = loop {
+        let (shop, mut query) = loop {
             let shop = ShopProposal::new(&schema, &named, choices);
             let query = SalesQuery::new(&schema, &named, choices, shop.is_ok());
             let tables = shop
@@ -240,6 +240,9 @@ pub trait SourceDatabase: Sized {
         };
         for (table, proposal) in shop.iter().flat_map(|shop| &shop.tables) {
             self.screen(database, &mut schema, *table, proposal).await?;
+        }
+        if let Some(query) = &mut query {
+            query.lines = EvidenceReader { database: self, name: database }.of_lines(&schema, query).await;
         }
         Ok(ShopGuess { shop: ShopProposal::new(&schema, &named, choices), schema, query })
     }

@@ -1,4 +1,5 @@
-//! Reads a few rows for what names cannot tell: which numbers of a status mean no sale, and whether there are discounts.
+//! Reads a few rows for what names cannot tell: which numbers of a status mean no sale, whether there are discounts, and
+//! whether lines add up.
 //!
 //! Invariant: each query reads at most 10,000 rows.
 
@@ -8,6 +9,8 @@ use holdfast_capture::rows::table_names::TableName;
 use holdfast_model::schema::ColumnType;
 
 use super::database::SourceDatabase;
+use super::line_totals::{LineComparison, LineEvidence};
+use super::sales_query::SalesQuery;
 use super::schema::ShopSchema;
 use super::survey::{DiscountForm, UnsoldStatuses};
 use super::{cancelled, meaning};
@@ -59,6 +62,14 @@ impl<D: SourceDatabase> EvidenceReader<'_, D> {
             }
         }
         Ok(())
+    }
+
+    pub async fn of_lines(&mut self, schema: &ShopSchema, query: &SalesQuery) -> Option<LineEvidence> {
+        let comparison = LineComparison::new(schema, query)?;
+        // The user may lack the right to read the totals, which the dashboard does not need.
+        let orders = self.rows(schema, comparison.link.parent, &comparison.order_columns).await.ok()?;
+        let lines = self.rows(schema, query.sales, &comparison.line_columns).await.ok()?;
+        comparison.evidence(&orders, &lines)
     }
 
     /// By a table of statuses, by the column's comment, or by the time of payment.

@@ -12,6 +12,7 @@ mod declared;
 mod evidence;
 mod family;
 mod file;
+mod line_totals;
 mod meaning;
 mod messages;
 #[cfg(feature = "drivers")]

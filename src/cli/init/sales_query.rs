@@ -8,6 +8,7 @@ use holdfast_model::money::currency_digits;
 use holdfast_model::schema::is_plain_name;
 use sqlparser::keywords::ALL_KEYWORDS;
 
+use super::line_totals::LineEvidence;
 use super::names::unique;
 use super::proposal::{ColumnChoices, TableProposal};
 use super::roles::{ColumnRoles, RoleSearch, SqlParts};
@@ -24,6 +25,8 @@ pub struct SalesQuery {
     pub factors: Vec<String>,
     /// The fraction that is taken off it.
     pub discount: Option<String>,
+    /// `None` until rows were read, or if they do not tell.
+    pub lines: Option<LineEvidence>,
     /// No table with inherited columns gives it.
     pub needs_view: bool,
 }
@@ -60,6 +63,7 @@ impl SalesQuery {
             link,
             factors: own.factors.clone(),
             discount: own.discount.clone(),
+            lines: None,
             needs_view,
         };
         let on_chain = RoleSearch::new(schema, sales, None).choose(choices).ok().filter(|_| has_proposal);

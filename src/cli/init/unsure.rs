@@ -5,6 +5,7 @@
 use holdfast_model::column_name::words;
 use holdfast_model::schema::ColumnType;
 
+use super::line_totals::LineEvidence;
 use super::proposal::ColumnChoices;
 use super::sales_query::SalesQuery;
 use super::schema::ShopSchema;
@@ -102,7 +103,11 @@ fn of_amount(schema: &ShopSchema, query: &SalesQuery) -> Option<String> {
     let amount = columns.iter().find(is_money)?;
     let is_cents = words(&amount.name).iter().any(|word| word == "cents");
     let is_ignored = |it: &&SurveyedColumn| it.discounts.is_some() && query.discount.as_ref() != Some(&it.name);
-    match columns.iter().find(is_ignored) {
+    if let Some(LineEvidence::Differ { orders, compared, total }) = &query.lines {
+        let sum = query.factors.join(" * ");
+        return Some(format!("{sum} does not add up to {total} in {orders} of the last {compared} orders"));
+    }
+    match columns.iter().find(is_ignored).filter(|_| query.lines != Some(LineEvidence::AddUp)) {
         _ if amount.kind == Ok(ColumnType::Int) && !is_cents => {
             Some(format!("{} has whole numbers, which may be cents", amount.name))
         }

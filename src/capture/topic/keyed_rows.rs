@@ -5,6 +5,7 @@
 //!
 //! Invariant: an old row only says where the row was. A change is refused if that is not known for sure.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -97,7 +98,11 @@ impl<'a> ChangeReader<'_, 'a> {
             stays = old == key;
             rows.extend((!stays).then_some((-1, old)));
         }
-        self.upsert((new, old), stays, rows).map_err(|reason| {
+        let upserted = match key[table.partition_by] == ColumnValue::NULL {
+            true => Err(format!("it has no '{}'", table.columns[table.partition_by].name)),
+            false => self.upsert((new, old), stays, rows),
+        };
+        upserted.map_err(|reason| {
             let is_replaced_by_next = !self.rules.table.key.is_empty() && self.rules.table.version.is_none();
             ChangeFault { reason, row: is_replaced_by_next.then(|| self.rules.row_hash(&key)) }
         })
@@ -118,9 +123,7 @@ impl<'a> ChangeReader<'_, 'a> {
         rows: &mut Vec<(i64, ColumnValues<'a>)>,
     ) -> Result<(), String> {
         let RowRules { table, format, .. } = self.rules;
-        let is_known = |(_, json): &(&str, RawJson<'_>)| {
-            json.raw().len() < UNAVAILABLE[0].len() || !UNAVAILABLE.contains(&json.raw().trim_matches(['"', '[', ']']))
-        };
+        let is_known = |(_, json): &(&str, RawJson<'_>)| is_available(*json);
         let (mut values, mut unchanged) = (vec![ColumnValue::NULL; table.columns.len()], Vec::new());
         for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| !column.dropped) {
             let Some(field) = find(new, column) else {
@@ -129,10 +132,18 @@ impl<'a> ChangeReader<'_, 'a> {
                 }
                 continue;
             };
-            self.seen.insert(at);
+            // Rows differ in which paths their JSON has.
+            if !is_path_start(column, field.0) {
+                self.seen.insert(at);
+            }
             let before = || find(old?, column).filter(|it| is_known(it) && !it.1.is_null());
             match Some(field).filter(is_known).or_else(before) {
-                Some(field) => values[at] = self.value(at, field)?,
+                Some(field) => {
+                    values[at] = self.value(at, field)?;
+                    if is_path_start(column, field.0) && values[at] != ColumnValue::NULL {
+                        self.seen.insert(at);
+                    }
+                }
                 None if stays => unchanged.push(at),
                 None => return Err(format!("the connector has left out '{}'; {WHOLE_ROWS}", column.name)),
             }
@@ -152,17 +163,23 @@ impl<'a> ChangeReader<'_, 'a> {
     fn value(&self, at: usize, (name, json): (&str, RawJson<'a>)) -> Result<ColumnValue<'a>, String> {
         let RowRules { table, format, units, zone } = self.rules;
         let (column, form) = (&table.columns[at], self.types.get(name).map(|it| &it.form));
-        let value = FieldReader { format: *format, form, unit: units[at], zone: *zone }.read(json, column.kind);
+        let reader = FieldReader { format: *format, form, unit: units[at], zone: *zone };
+        let value = match is_path_start(column, name) {
+            true => in_json_text(reader, column, (name, json)),
+            false => reader.read(json, column.kind),
+        };
         value.map_err(|reason| format!("{}: {reason}", column.name))
     }
 
-    /// Merchant, key and version; null in all other columns.
+    /// Merchant, key and version; null in all other columns. Of those three only the merchant may be null.
     fn key_of(&self, row: &RawObject<'a>) -> Result<ColumnValues<'a>, String> {
         let table = &self.rules.table;
         let mut values = vec![ColumnValue::NULL; table.columns.len()];
         for at in table.row_key().chain(table.version) {
             let field = find(row, &table.columns[at]).filter(|it| !it.1.raw().contains(UNAVAILABLE[0]));
-            let value = field.map(|field| self.value(at, field)).transpose()?.filter(|it| *it != ColumnValue::NULL);
+            let may_be_null = at == table.partition_by && !table.key.contains(&at);
+            let value = field.map(|field| self.value(at, field)).transpose()?;
+            let value = value.filter(|it| may_be_null || *it != ColumnValue::NULL);
             values[at] = value.ok_or_else(|| format!("it has no '{}'", table.columns[at].name))?;
         }
         Ok(values)
@@ -171,16 +188,19 @@ impl<'a> ChangeReader<'_, 'a> {
     fn old_key(&self, old: &RawObject<'a>) -> Result<ColumnValues<'a>, String> {
         let table = &self.rules.table;
         let is_unknown = |at: &usize| match find(old, &table.columns[*at]) {
+            // Only the row's earlier message can tell.
+            Some((_, json)) if json.is_null() && !table.key.contains(at) => false,
             Some(field) => self.may_invent && self.is_invented(old, *at, field),
             None => self.may_invent,
         };
         match table.row_key().find(is_unknown) {
-            Some(at) => Err(format!("it does not say which '{}' the row had; {WHOLE_ROWS}", table.columns[at].name)),
+            Some(at) => Err(unknown_old_value(&table.columns[at])),
             None => self.key_of(old),
         }
     }
 
     /// Outside of the replica identity, Debezium writes null, zero or the column's default. A real time shows a whole row.
+    /// So does a value in a column that may be null, since no identity has one.
     fn is_invented(&self, old: &RawObject<'a>, at: usize, field: (&str, RawJson<'a>)) -> bool {
         let table = &self.rules.table;
         let is_zero = |json: RawJson<'_>| {
@@ -192,6 +212,13 @@ impl<'a> ChangeReader<'_, 'a> {
                 || is_zero(json)
                 || self.types.get(name).and_then(|it| it.default.as_deref()) == Some(json.raw())
         };
+        let shows_whole_row = |(name, json): &(Cow<'_, str>, RawJson<'_>)| {
+            let is_optional = self.types.get(&**name).is_some_and(|it| it.is_optional && it.default.is_none());
+            is_optional && self.key.get(name).is_none() && is_available(*json) && !is_filler((name, *json))
+        };
+        if is_filler(field) && old.0.iter().any(shows_whole_row) {
+            return false;
+        }
         let (time, is_in_key) = (find(old, &table.columns[table.time]), find(self.key, &table.columns[at]).is_some());
         // A partitioned table has its time in the primary key.
         let time = time.filter(|_| find(self.key, &table.columns[table.time]).is_none());
@@ -203,18 +230,55 @@ impl<'a> ChangeReader<'_, 'a> {
     }
 }
 
-/// A column's field, with its name. If the row has the start of one of its paths, it is read only through those.
+pub fn unknown_old_value(column: &Column) -> String {
+    format!("it does not say which '{}' the row had; {WHOLE_ROWS}", column.name)
+}
+
+fn is_available(json: RawJson<'_>) -> bool {
+    json.raw().len() < UNAVAILABLE[0].len() || !UNAVAILABLE.contains(&json.raw().trim_matches(['"', '[', ']']))
+}
+
+/// Each as its field's name and the rest.
+fn paths(column: &Column) -> impl Iterator<Item = (&str, &str)> {
+    column.from.iter().filter_map(|path| path.split_once('.'))
+}
+
+fn is_path_start(column: &Column, name: &str) -> bool {
+    paths(column).any(|(start, _)| start == name)
+}
+
+/// Connectors send a JSON column as a text.
+fn in_json_text(
+    reader: FieldReader<'_>,
+    column: &Column,
+    (name, json): (&str, RawJson<'_>),
+) -> Result<ColumnValue<'static>, &'static str> {
+    let text = json.text().ok_or("it is not Unicode")?;
+    let Some(whole) = RawJson::parse(&text) else {
+        let is_plain = reader.format == MessageFormat::Json;
+        return is_plain.then_some(ColumnValue::NULL).ok_or("its path begins in a text that is not JSON");
+    };
+    let rests = paths(column).filter(|(start, _)| *start == name);
+    let found = rests.filter_map(|(_, rest)| rest.split('.').try_fold(whole, RawJson::child)).find(|it| !it.is_null());
+    let reader = FieldReader { format: MessageFormat::Json, form: None, ..reader };
+    found.map_or(Ok(ColumnValue::NULL), |json| reader.read(json, column.kind).map(ColumnValue::into_owned))
+}
+
+/// A column's field, with its name. If the row has the start of one of its paths, it is read only through those. A start that is a text
+/// or null is given itself.
 fn find<'r, 'a>(row: &'r RawObject<'a>, column: &'r Column) -> Option<(&'r str, RawJson<'a>)> {
     if column.from.is_empty()
         && let Some(json) = row.get(&column.name)
     {
         return Some((&column.name, json));
     }
-    let paths = column.from.iter().filter_map(|path| path.split_once('.'));
-    let mut paths = paths.filter_map(|(start, rest)| Some((row.get(start)?, rest))).peekable();
-    if paths.peek().is_some() {
-        let found = paths.filter_map(|(start, rest)| rest.split('.').try_fold(start, RawJson::child));
-        return found.min_by_key(|json| json.is_null()).map(|json| ("", json));
+    let mut starts = paths(column).filter_map(|(name, rest)| Some((name, row.get(name)?, rest))).peekable();
+    if starts.peek().is_some() {
+        let found = starts.filter_map(|(name, start, rest)| match start.is_string() || start.is_null() {
+            true => Some((name, start)),
+            false => Some(("", rest.split('.').try_fold(start, RawJson::child)?)),
+        });
+        return found.min_by_key(|(_, json)| json.is_null());
     }
     let exact = column.names().find_map(|name| Some((name.as_str(), row.get(name)?)));
     exact.or_else(|| row.0.iter().find(|(name, _)| column.fits(name).is_some()).map(|(name, json)| (&**name, *json)))

@@ -24,6 +24,7 @@ mod kafka;
 pub mod kafka_settings;
 mod keyed_rows;
 mod message_marks;
+mod producers;
 mod progress;
 mod reader;
 mod registry_service;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fetched::TopicExtent;
 use super::message_marks::MessageMarks;
+use super::producers::TopicProducers;
 use super::repeats::ConnectorRepeats;
 use super::snapshots::{MessagePlace, SnapshotMarks};
 use crate::checkpoint::TableGeneration;
@@ -19,7 +20,8 @@ use crate::checkpoint::TableGeneration;
 const CHANGE_BITS: u32 = 17;
 /// Of a topic. Further messages are only counted.
 const MOST_NAMED: usize = 64;
-const NEW_SNAPSHOT: &str = "have the connector take a new snapshot, and then order `reread`";
+const NEW_SNAPSHOT: &str = "have the connector take a new snapshot (Debezium: a blocking one, since an incremental one \
+    marks neither its start nor its end), and then order `reread`";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -52,6 +54,7 @@ pub struct TopicProgress {
     /// A hash of the database's table. If there are several, one's snapshot replaces nothing.
     pub origin: Option<u64>,
     pub has_several_origins: bool,
+    pub producers: TopicProducers,
     pub truncated: Option<MessagePlace>,
     /// Earlier messages do not count: this one begins a snapshot, or has emptied the table.
     pub floor: Option<MessagePlace>,
@@ -189,8 +192,14 @@ impl TopicProgress {
     fn newest_floor(&self) -> Option<MessagePlace> {
         let is_one_lane = self.lanes.len() == 1;
         // Nothing orders a truncate among the messages of other lanes.
-        let newest = self.snapshots.start(is_one_lane).max(self.truncated.filter(|_| is_one_lane));
-        newest.filter(|_| !self.has_several_origins).max(self.floor)
+        let truncated = self.truncated.filter(|_| is_one_lane && !self.producers.are_several());
+        let newest = self.snapshots.start(is_one_lane).max(truncated);
+        newest.filter(|_| !self.has_several_origins && !self.producers.are_shards()).max(self.floor)
+    }
+
+    /// Only its own producer can begin a snapshot again.
+    fn has_restarted_snapshot(&self) -> bool {
+        self.snapshots.is_restarted() && !self.producers.are_several()
     }
 
     /// Does it have all that a count from scratch needs?
@@ -209,10 +218,11 @@ impl TopicProgress {
     }
 
     fn restart(&mut self, floor: Option<MessagePlace>) {
-        let Self { number, id, mut lanes, mut snapshots, .. } = std::mem::take(self);
+        let Self { number, id, mut lanes, mut snapshots, mut producers, .. } = std::mem::take(self);
         snapshots.restart();
+        producers.restart();
         lanes.values_mut().for_each(|it| *it = LaneProgress { next: it.low.0, low: it.low, ..LaneProgress::default() });
-        *self = Self { number, id, lanes, snapshots, floor, ..Self::default() };
+        *self = Self { number, id, lanes, snapshots, producers, floor, ..Self::default() };
     }
 
     fn rewind(&mut self) {
@@ -294,7 +304,7 @@ impl TableProgress {
 
     /// Counts from scratch if that ends a gap, and loses nothing.
     pub fn heal(&mut self, has_key: bool, now_ms: i64) {
-        let floor = |it: &TopicProgress| if it.snapshots.is_restarted() { it.newest_floor() } else { it.floor };
+        let floor = |it: &TopicProgress| if it.has_restarted_snapshot() { it.newest_floor() } else { it.floor };
         let helps = self.topics.values().any(|it| it.is_overtaken || floor(it) != it.floor);
         if helps && self.is_whole(has_key) {
             self.recount(floor, now_ms);
@@ -310,6 +320,9 @@ impl TableProgress {
                 lane.repeats.pass();
             }
             (topic.truncated, topic.is_outdated) = (None, false);
+            if topic.snapshots.is_repeated() {
+                topic.producers.pass();
+            }
             topic.snapshots.pass();
         }
     }

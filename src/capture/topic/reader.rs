@@ -16,7 +16,7 @@ use super::decode::json::{RawJson, RawObject};
 use super::decode::value::ColumnValue;
 use super::decode::{DecodedMessage, MessageChange, MessageDecoder, MessageFormat, MessagePart, TopicMessage};
 use super::entry::TopicEntry;
-use super::keyed_rows::{ChangeFault, ChangeReader, RowRules};
+use super::keyed_rows::{ChangeFault, ChangeReader, RowRules, unknown_old_value};
 use super::progress::{TableProgress, TopicProgress, UnreadableMessage};
 use super::snapshots::MessagePlace;
 use crate::rows::batch_cutter::OutgoingBatch;
@@ -163,15 +163,22 @@ impl TopicReader {
             let (rules, lane) = (&self.rules, topic.lanes.entry(message.partition).or_default());
             let position = if rules.table.key.is_empty() { lane.position() } else { lane.moment() }.plus(number);
             let (types, may_invent) = (&*decoded.types, decoded.may_invent);
-            let read = ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns }.read(change, &mut rows);
+            let mut read =
+                ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns }.read(change, &mut rows);
             let out = self.lanes.entry((message.topic.clone(), message.partition));
             let out = out.or_insert_with(|| LaneRows::new(rules, self.partitions, lane.published()));
             for (weight, values) in rows.drain(..) {
-                let cells: Vec<_> = values.iter().map(ColumnValue::cell).collect();
-                out.buffer.push(&self.used, &cells, weight, position).expect("each value fits its column");
-                if weight.abs() == 1 && !topic.unreadable.is_empty() {
+                let unreadable = topic.unreadable.len();
+                if weight.abs() == 1 && unreadable > 0 {
                     let replaced = (message.partition, Some(rules.row_hash(&values)));
                     topic.unreadable.retain(|it| (it.partition, it.row) != replaced);
+                }
+                if values[rules.table.partition_by] != ColumnValue::NULL {
+                    let cells: Vec<_> = values.iter().map(ColumnValue::cell).collect();
+                    out.buffer.push(&self.used, &cells, weight, position).expect("each value fits its column");
+                } else if topic.unreadable.len() == unreadable {
+                    // Null may stand for an unknown merchant. It is believed only if the row's last message had none.
+                    read = Err(unknown_old_value(&rules.table.columns[rules.table.partition_by]).into());
                 }
             }
             match read {
@@ -296,6 +303,9 @@ fn mark(topic: &mut TopicProgress, place: MessagePlace, decoded: &DecodedMessage
         .map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()))
     {
         topic.has_several_origins |= *topic.origin.get_or_insert(origin) != origin;
+    }
+    if let Some(producer) = decoded.producer {
+        topic.producers.add(producer, place.made_us);
     }
     if decoded.truncates && topic.floor.is_none_or(|it| (it.partition, it.offset) != (place.partition, place.offset)) {
         topic.truncated = Some(place);

@@ -1,7 +1,10 @@
 //! Fetches Avro schemas by their ids from a registry with Confluent's API.
 //!
-//! Invariant: a schema counts as missing only if the registry itself says so. Any other failure is worth a retry.
+//! Invariant: a schema counts as missing only if the registry itself says so, some seconds after the message. Any other failure is worth a retry.
 
+use std::time::Duration;
+
+use holdfast_runtime::clock::instant;
 use holdfast_runtime::http_client::{Trust, reqwest_builder};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
@@ -14,6 +17,9 @@ use crate::settings::Settings;
 const MOST_BYTES: usize = 1 << 20;
 const MOST_REFERENCES: usize = 32;
 const SCHEMA_NOT_FOUND: u32 = 40403;
+/// A registry's replica may lack a new schema for so long.
+const REPLICA_LAG_MS: i64 = 5_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub struct SchemaRegistry {
     client: Client,
@@ -49,12 +55,25 @@ impl SchemaRegistry {
     }
 
     /// Gives the decoder the schemas that this message needs.
-    pub async fn supply(&self, decoder: &mut MessageDecoder, message: &TopicMessage) -> Result<(), String> {
+    pub async fn supply(
+        &self,
+        decoder: &mut MessageDecoder,
+        message: &TopicMessage,
+        now_ms: i64,
+    ) -> Result<(), String> {
+        let wait_ms = (message.at_ms.saturating_sub(now_ms - REPLICA_LAG_MS)).clamp(0, REPLICA_LAG_MS);
+        let deadline = instant() + Duration::from_millis(wait_ms.unsigned_abs());
         while let Some(id) = decoder.lacks(message) {
             let schema = self.fetch(id).await;
             let schema =
                 schema.map_err(|error| format!("the registry {} does not give schema {id}: {error:#}", self.url))?;
-            decoder.add_schema(id, &schema, message);
+            if !schema.is_empty() {
+                decoder.add_schema(id, &schema, message);
+            } else if instant() < deadline {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            } else {
+                decoder.add_missing_schema(id, now_ms - REPLICA_LAG_MS, message);
+            }
         }
         Ok(())
     }

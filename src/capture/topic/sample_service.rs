@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_runtime::clock::instant;
+use holdfast_runtime::clock::{Clock, instant};
 
 use super::decode::{MessageDecoder, TopicMessage};
 use super::fetched::TopicExtent;
@@ -64,7 +64,7 @@ pub async fn sample(
     let mut decoder = MessageDecoder::default();
     if let Some(registry) = SchemaRegistry::new(kafka, settings)? {
         for message in &messages {
-            registry.supply(&mut decoder, message).await?;
+            registry.supply(&mut decoder, message, Clock::System.now_ms()).await?;
         }
     }
     Ok(Ok(TopicSample { messages, decoder, extent }))

@@ -264,7 +264,7 @@ impl<'a> TableFollower<'a> {
         while let Some(first) = messages.as_slice().first() {
             if let Some(registry) = &self.registry {
                 let mut decoder = std::mem::take(&mut lock(&self.reader).decoder);
-                registry.supply(&mut decoder, first).await?;
+                registry.supply(&mut decoder, first, self.source.parts.clock.now_ms()).await?;
                 lock(&self.reader).decoder = decoder;
             }
             let (reader, has_registry) = (self.reader.clone(), self.registry.is_some());

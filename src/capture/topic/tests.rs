@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::decode::MessageFormat::{Canal, Debezium, Json, Maxwell};
 use super::decode::avro::AvroSchema;
-use super::decode::field::{FieldForm, ValueUnit};
+use super::decode::field::{FieldForm, FieldType, ValueUnit};
 use super::decode::json::RawJson;
 use super::decode::value::FieldReader;
 use super::decode::{MessageDecoder, MessageFormat, TopicMessage};
@@ -29,8 +29,8 @@ const MESSAGES: [(MessageFormat, &str); 5] = [
     (Debezium, ENVELOPE),
     (
         Debezium,
-        r#"{"schema":{"fields":[{"field":"after","fields":[{"field":"id","type":"int64","default":0},{"field":"day","name":"Date"},
-        {"field":"rate","type":"bytes","name":"Decimal","parameters":{"scale":"2"}},{"field":"note","type":"string"}]}]},"payload":ENVELOPE}"#,
+        r#"{"schema":{"fields":[{"field":"after","fields":[{"field":"id","type":"int64","default":0},{"field":"day","name":"io.debezium.time.Date"},
+        {"field":"rate","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},{"field":"note","type":"string"}]}]},"payload":ENVELOPE}"#,
     ),
     (
         Canal,
@@ -49,7 +49,8 @@ const AVRO_BODY: &[u8] = b"\0\x02\x03\0\0\0\0\x3f\x04\xe2\x01\x01\x0c\x02\x02n\0
 const PIECES: &str = r#"null 0 -1 1e2147483647 1e-2147483648 9223372036854775807 170141183460469231731687303715884105727 "" "BOI=" "\ud800" "é"
     "gAAAAAAAAAAAAAAAAAAAAA==" {"scale":-2147483648,"value":"AQ=="} [] {} [[[[ "0000-00-00" "0001-01-01" "9999-12-31T23:59:59-14:00" "NaN"
     "__debezium_unavailable_value" "c" "d" "r" "t" "first" "last" "DELETE" "TRUNCATE" "ALTER" "delete" "bootstrap-insert" "_op" "_before"
-    "set('a')" "enum('" "binary(99999999999)" "Bits" "Decimal" "NanoTimestamp" "bytes" "null" "double" "Value" "Envelope" "at" "amount""#;
+    "set('a')" "enum('" "binary(99999999999)" "io.debezium.data.Bits" "decimal" "io.debezium.time.NanoTimestamp"
+    "io.debezium.time.IsoTimestamp" "org.apache.kafka.connect.data.Timestamp" "__deleted" "__op" "[{\"n\":1}]" "bytes" "null" "double" "Value" "Envelope" "at" "amount""#;
 
 fn reader(format: MessageFormat, key: &str) -> TopicReader {
     let table = format!(
@@ -180,6 +181,9 @@ fn a_known_schema_is_skipped_only_if_just_a_payload_follows_it() {
 
 #[test]
 fn a_value_is_read_exactly_or_refused() {
+    const NINE: &str = r#""2026-11-22T09:00:00Z""#;
+    const CONNECT_TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+    let named = |name| Some(FieldType::of_schema(&serde_json::json!({ "type": "string", "name": name }), false).form);
     let read = |format, json, kind: &str, form: Option<FieldForm>, unit| {
         let reader = FieldReader { format, form: form.as_ref(), unit, zone: "Europe/Berlin".parse().expect("a zone") };
         reader.read(RawJson::parse(json).expect("JSON"), kind.parse().expect("a type"))
@@ -199,6 +203,21 @@ fn a_value_is_read_exactly_or_refused() {
         (r#""2026-11-22 10:00""#, "timestamp", None, Some(ValueUnit::Utc), Ok(r#""2026-11-22T10:00:00Z""#)),
         ("1", "timestamp", None, Some(ValueUnit::Ns), Err("whole microseconds")),
         ("20779", "date", None, None, Err("unit")),
+        (
+            r#""ALwUP6sx5zmZOxPMlSAAAAA=""#,
+            "decimal(12,2)",
+            Some(FieldForm::Decimal { scale: 30 }),
+            None,
+            Ok("250000000.5"),
+        ),
+        (r#""-250000000.500000000000000000000000000000""#, "decimal(12,2)", None, None, Ok("-250000000.5")),
+        (r#""2026-11-22T10:00:00Z""#, "timestamp", named("io.debezium.time.IsoTimestamp"), None, Ok(NINE)),
+        (r#""2026-11-22Z""#, "date", named("io.debezium.time.IsoDate"), None, Ok(r#""2026-11-22""#)),
+        ("1795341600000", "timestamp", named(CONNECT_TIMESTAMP), None, Ok(NINE)),
+        ("1795341600000", "timestamp", named("org.example.Timestamp"), None, Err("not known")),
+        (NINE, "timestamp", named("org.example.Moment"), None, Err("not known")),
+        (NINE, "timestamp", named("org.example.Moment"), Some(ValueUnit::Utc), Ok(NINE)),
+        ("7", "int", named("org.example.Cents"), None, Ok("7")),
     ] {
         let found = read(Debezium, json, kind, form, unit);
         match expected {
@@ -206,6 +225,18 @@ fn a_value_is_read_exactly_or_refused() {
             Err(reason) => assert!(found.expect_err(json).contains(reason), "{json}"),
         }
     }
+    let of_connect = |millis, unit| read(Json, millis, "timestamp", named(CONNECT_TIMESTAMP), unit);
+    assert_eq!(of_connect("1795338000000", Some(ValueUnit::Ms)), read(Json, NINE, "timestamp", None, None));
+    assert_eq!(of_connect("1795341600000", Some(ValueUnit::LocalMs)), read(Json, NINE, "timestamp", None, None));
+    assert!(of_connect("1795341600000", None).is_err_and(|reason| reason.contains("local_ms")));
+}
+
+#[test]
+fn a_missing_schema_is_asked_for_again_by_a_later_message() {
+    let message = |at_ms| TopicMessage { at_ms, value: Some(vec![0, 0, 0, 0, 7]), ..TopicMessage::default() };
+    let mut decoder = MessageDecoder::default();
+    decoder.add_missing_schema(7, 20, &message(10));
+    assert_eq!([10, 20, 21].map(|at_ms| decoder.lacks(&message(at_ms))), [None, None, Some(7)]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_capture::topic::decode::field::{FieldForm, FieldTypes, ValueUnit};
 use holdfast_capture::topic::decode::json::RawObject;
-use holdfast_capture::topic::decode::{MessageChange, MessageDecoder, MessageFormat, TopicMessage};
+use holdfast_capture::topic::decode::{MessageChange, MessageDecoder, MessageFormat, TopicMessage, UNWRAPPED_PREFIX};
 use holdfast_capture::topic::sample_service::TopicSample;
 use holdfast_model::schema::ColumnType;
 use serde_json::Value;
@@ -36,6 +36,7 @@ struct Rows {
     names: Vec<String>,
     types: Arc<FieldTypes>,
     key: Vec<String>,
+    are_unwrapped: bool,
 }
 
 /// By format and `database.table`.
@@ -88,7 +89,7 @@ pub fn survey(
             column.kind = Err("the newest message lacks it".into());
         }
     }
-    if format != MessageFormat::Json {
+    if format != MessageFormat::Json || rows.are_unwrapped {
         if rows.key.is_empty() && hints.choices.key.is_none() {
             return Err("the messages do not name the table's primary key; name it by --key".into());
         }
@@ -110,8 +111,9 @@ fn add(tables: &mut Tables, decoder: &mut MessageDecoder, message: &TopicMessage
     for change in &decoded.changes {
         let (MessageChange::Insert(row) | MessageChange::Update { new: row, .. }) = change else { continue };
         let rows = tables.entry((format, decoded.table.as_ref().map(ToString::to_string))).or_default();
-        let members: Vec<_> =
-            row.0.iter().map(|(name, it)| format!("{}:{}", serde_json::json!(name), it.raw())).collect();
+        rows.are_unwrapped |= decoded.is_unwrapped;
+        let fields = row.0.iter().filter(|(name, _)| !decoded.is_unwrapped || !name.starts_with(UNWRAPPED_PREFIX));
+        let members: Vec<_> = fields.map(|(name, it)| format!("{}:{}", serde_json::json!(name), it.raw())).collect();
         rows.lines.push(format!("{{{}}}", members.join(",")).replace('\n', " "));
         if message.at_ms >= rows.at_ms {
             rows.names = row.0.iter().map(|(name, _)| name.to_string()).collect();
@@ -136,6 +138,11 @@ fn retype(column: &mut SurveyedColumn, format: MessageFormat, form: Option<&Fiel
                     .into());
         }
         _ => {}
+    }
+    if form == Some(&FieldForm::ConnectTimestamp) && format != MessageFormat::Debezium {
+        column.remark = Some(format!(
+            "may have instants, or local times of Debezium. Outside UTC, say which: --unit {name}=ms or --unit {name}=local_ms"
+        ));
     }
     if column.is_number() && meaning::is_time(name) {
         column.remark = Some(format!(

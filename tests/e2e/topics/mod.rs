@@ -5,6 +5,7 @@
 mod broker;
 mod commands;
 mod formats;
+mod guesses;
 mod heartbeats;
 mod losses;
 mod repeats;

@@ -53,8 +53,10 @@ impl AvroSchema {
         let schemas: Vec<Value> = texts.iter().map(|text| serde_json::from_str(text).ok()).collect::<Option<_>>()?;
         let mut parser = SchemaParser::default();
         let root = schemas.iter().rev().try_fold(None, |_, schema| parser.add(schema, "").map(Some))??;
-        let row = parser.fields(root).find(|(name, _)| *name == "after").map_or(root, |(_, row)| row);
-        let fields = parser.fields(row).map(|(name, at)| (name.to_owned(), FieldType::of_schema(parser.written[at])));
+        let row = parser.fields(root).find(|field| field.name == "after").map_or(root, |field| field.filled);
+        let typed =
+            |it: AvroField<'_>| (it.name.to_owned(), FieldType::of_schema(parser.written[it.filled], it.is_optional));
+        let fields = parser.fields(row).map(typed);
         Some(Self { fields: Arc::new(fields.collect()), types: parser.types, root })
     }
 
@@ -63,6 +65,13 @@ impl AvroSchema {
         rewriter.value(self.root, 0)?;
         rewriter.rest.is_empty().then_some(rewriter.json)
     }
+}
+
+struct AvroField<'a> {
+    name: &'a str,
+    /// Its type when it is not null.
+    filled: usize,
+    is_optional: bool,
 }
 
 #[derive(Default)]
@@ -109,13 +118,13 @@ impl<'a> SchemaParser<'a> {
         Some(at)
     }
 
-    /// Of a record, each with its type when it is not null.
-    fn fields(&self, record: usize) -> impl Iterator<Item = (&str, usize)> {
+    fn fields(&self, record: usize) -> impl Iterator<Item = AvroField<'_>> {
         let fields = if let AvroType::Record(fields) = &self.types[record] { &fields[..] } else { &[] };
         fields.iter().map(|(name, at)| {
             let branches = if let AvroType::Union(branches) = &self.types[*at] { &branches[..] } else { &[] };
-            let filled = branches.iter().find(|it| !matches!(self.types[**it], AvroType::Null));
-            (name.trim_matches('"'), *filled.unwrap_or(at))
+            let is_null = |branch: &usize| matches!(self.types[*branch], AvroType::Null);
+            let filled = *branches.iter().find(|it| !is_null(it)).unwrap_or(at);
+            AvroField { name: name.trim_matches('"'), filled, is_optional: branches.iter().any(is_null) }
         })
     }
 }

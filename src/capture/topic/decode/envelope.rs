@@ -5,6 +5,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
 use super::field::FieldTypes;
 use super::json::{RawJson, RawObject};
 use super::source_position::SourcePosition;
@@ -33,6 +35,10 @@ pub enum SnapshotStep {
 #[derive(Debug, Default)]
 pub struct DecodedMessage<'a> {
     pub table: Option<TableName>,
+    /// A hash of the names of its connector and its database.
+    pub producer: Option<u64>,
+    /// It is the row of a change whose envelope Debezium has removed.
+    pub is_unwrapped: bool,
     pub changes: Vec<MessageChange<'a>>,
     pub types: Arc<FieldTypes>,
     /// The primary key's columns, if the value names them.
@@ -76,6 +82,8 @@ pub const DEBEZIUM_OBJECTS: [&str; 3] = ["source", "before", "after"];
 pub fn debezium<'a>(message: &RawObject<'a>, [source, old, new]: [Option<RawObject<'a>>; 3]) -> Decoded<'a> {
     let (source, new) = (source.unwrap_or_default(), new.ok_or(NO_ROW));
     let mut decoded = of_table(source.text("schema").or_else(|| source.text("db")), source.text("table"));
+    let [connector, database] = ["name", "db"].map(|name| source.text(name).unwrap_or_default());
+    decoded.producer = Some(xxh3_64_with_seed(database.as_bytes(), xxh3_64(connector.as_bytes())));
     decoded.made_us = message.number("ts_us").or_else(|| message.number("ts_ms")?.checked_mul(1_000));
     decoded.may_invent = !matches!(source.text("connector").as_deref(), Some("mysql" | "mariadb"));
     decoded.snapshot = match source.text("snapshot").as_deref() {
@@ -95,7 +103,7 @@ pub fn debezium<'a>(message: &RawObject<'a>, [source, old, new]: [Option<RawObje
         Some("d") => decoded.changes.push(MessageChange::Delete(old.unwrap_or_default())),
         Some("t") => decoded.truncates = true,
         Some("m") => {}
-        _ => return Err("it is not Debezium's envelope; check `format`, and do not unwrap messages"),
+        _ => return Err("it is not Debezium's envelope; check `format`, which is \"json\" for unwrapped messages"),
     }
     Ok(decoded)
 }
@@ -153,8 +161,29 @@ pub fn maxwell<'a>(message: &RawObject<'a>) -> Decoded<'a> {
     Ok(decoded)
 }
 
+/// The fields that Debezium's `ExtractNewRecordState` adds begin so.
+pub const UNWRAPPED_PREFIX: &str = "__";
+
+fn unwrapped(row: RawObject<'_>) -> Decoded<'_> {
+    let (is_deleted, operation) = (row.text("__deleted"), row.text("__op"));
+    let is_delete = match (is_deleted.as_deref(), operation.as_deref()) {
+        (Some("true"), None | Some("d")) | (None, Some("d")) => true,
+        (None | Some("false"), None | Some("c" | "r" | "u")) => false,
+        _ => return Err("`__deleted` is true or false, and `__op` is c, r, u or d"),
+    };
+    let change = match operation.as_deref() {
+        _ if is_delete => MessageChange::Delete(row),
+        Some("u") => update(None, row),
+        _ => MessageChange::Insert(row),
+    };
+    Ok(DecodedMessage { changes: vec![change], is_unwrapped: true, may_invent: is_delete, ..DecodedMessage::default() })
+}
+
 /// As a row that is pushed over HTTP.
 pub fn plain(row: RawObject<'_>) -> Decoded<'_> {
+    if row.get("_op").is_none() && row.text("__deleted").or_else(|| row.text("__op")).is_some() {
+        return unwrapped(row);
+    }
     let change = match (row.text("_op").as_deref(), row.object("_before")) {
         (None | Some("insert"), None) => MessageChange::Insert(row),
         (None | Some("update"), old) => update(old, row),

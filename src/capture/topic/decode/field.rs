@@ -1,6 +1,6 @@
 //! What a message's schema, or the configuration, says of a field's values. Pure.
 //!
-//! Invariant: nothing here is derived from a value.
+//! Invariant: nothing here is derived from a value. A logical type is known only by its full name.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,13 @@ impl ValueUnit {
 pub enum FieldForm {
     /// Its JSON says all. With the type that holds it.
     Plain(ColumnType),
+    /// As `Plain`, but its logical type may give it another meaning.
+    Unknown(ColumnType),
     Unit(ValueUnit),
+    /// Kafka Connect's `Timestamp`, in milliseconds. Its documentation defines an instant, but Debezium writes local times so.
+    ConnectTimestamp,
+    /// A date or a local time, as a text that ends with a meaningless `Z`.
+    LocalText(ColumnType),
     /// In Base64, as the next two.
     Decimal {
         scale: i32,
@@ -64,6 +70,8 @@ pub struct FieldType {
     pub form: FieldForm,
     /// The column's default, as JSON.
     pub default: Option<String>,
+    /// The schema allows null.
+    pub is_optional: bool,
 }
 
 /// By name. Empty: the message has no schema.
@@ -73,40 +81,58 @@ impl FieldType {
     pub fn of_mysql(name: &str, sql_type: &str) -> Self {
         let declared = DeclaredColumn { name: name.into(), sql_type: sql_type.into(), ..DeclaredColumn::default() };
         let conversion = ColumnConversion::of(&declared);
-        Self { form: FieldForm::Mysql(declared, conversion), default: None }
+        Self { form: FieldForm::Mysql(declared, conversion), default: None, is_optional: false }
     }
 
     /// `schema`: Kafka Connect's, or Avro's, which has the same properties behind `connect.`.
-    pub fn of_schema(schema: &Value) -> Self {
+    pub fn of_schema(schema: &Value, is_optional: bool) -> Self {
         let property = |name: &str| schema.get(format!("connect.{name}")).unwrap_or(&schema[name]);
         let (base, parameters) = (schema.as_str().or(schema["type"].as_str()), property("parameters"));
-        let name = schema["connect.name"].as_str().or(schema["logicalType"].as_str()).or(schema["name"].as_str());
         let scale = schema["scale"].as_i64().or_else(|| parameters["scale"].as_str()?.parse().ok());
         let column = parameters["__debezium.source.column.type"].as_str().unwrap_or_default();
-        let form = match (name.and_then(|name| name.rsplit('.').next()).unwrap_or_default(), base.unwrap_or_default()) {
-            ("decimal", _) if scale.is_none() => FieldForm::Decimal { scale: 0 },
-            ("Decimal" | "decimal", _) => {
-                scale.and_then(|it| it.try_into().ok()).map_or(FieldForm::Bytes, |scale| FieldForm::Decimal { scale })
-            }
-            ("VariableScaleDecimal", _) => FieldForm::Plain(decimal(6)),
-            ("Date" | "date", _) => FieldForm::Unit(ValueUnit::Days),
-            ("Timestamp" | "local-timestamp-millis", _) => FieldForm::Unit(ValueUnit::LocalMs),
-            ("MicroTimestamp" | "local-timestamp-micros", _) => FieldForm::Unit(ValueUnit::LocalUs),
-            ("NanoTimestamp", _) => FieldForm::Unit(ValueUnit::LocalNs),
-            ("timestamp-millis", _) => FieldForm::Unit(ValueUnit::Ms),
-            ("timestamp-micros", _) => FieldForm::Unit(ValueUnit::Us),
-            ("ZonedTimestamp", _) => FieldForm::Plain(ColumnType::Timestamp),
-            ("Bits", _) => FieldForm::Bits,
-            (_, "int64" | "long") if column.contains("UNSIGNED") => FieldForm::Unit(ValueUnit::Unsigned),
-            (_, "int8" | "int16" | "int32" | "int64" | "int" | "long") => FieldForm::Plain(ColumnType::Int),
-            (_, "bytes" | "fixed") => FieldForm::Bytes,
-            (_, "float") => FieldForm::Float,
-            (_, "double") => FieldForm::Plain(ColumnType::Double),
-            (_, "boolean") => FieldForm::Plain(ColumnType::Bool),
+        let of_base = match base.unwrap_or_default() {
+            "int64" | "long" if column.contains("UNSIGNED") => FieldForm::Unit(ValueUnit::Unsigned),
+            "int8" | "int16" | "int32" | "int64" | "int" | "long" => FieldForm::Plain(ColumnType::Int),
+            "bytes" | "fixed" => FieldForm::Bytes,
+            "float" => FieldForm::Float,
+            "double" => FieldForm::Plain(ColumnType::Double),
+            "boolean" => FieldForm::Plain(ColumnType::Bool),
             _ => FieldForm::Plain(ColumnType::Text),
         };
-        Self { form, default: Some(property("default")).filter(|it| !it.is_null()).map(Value::to_string) }
+        let space = schema["namespace"].as_str();
+        let own = schema["name"].as_str().map(|name| space.map_or(name.to_owned(), |space| format!("{space}.{name}")));
+        let names = [schema["connect.name"].as_str(), schema["logicalType"].as_str(), own.as_deref()];
+        let form = match (names.iter().flatten().find_map(|name| of_logical_type(name, scale)), of_base) {
+            (Some(form), _) => form,
+            (None, FieldForm::Plain(kind)) if names.iter().any(Option::is_some) => FieldForm::Unknown(kind),
+            (None, form) => form,
+        };
+        Self { form, default: Some(property("default")).filter(|it| !it.is_null()).map(Value::to_string), is_optional }
     }
+}
+
+/// Names without a package are Avro's.
+fn of_logical_type(name: &str, scale: Option<i64>) -> Option<FieldForm> {
+    Some(match name {
+        "decimal" if scale.is_none() => FieldForm::Decimal { scale: 0 },
+        "decimal" | "org.apache.kafka.connect.data.Decimal" => {
+            scale.and_then(|it| it.try_into().ok()).map_or(FieldForm::Bytes, |scale| FieldForm::Decimal { scale })
+        }
+        "io.debezium.data.VariableScaleDecimal" => FieldForm::Plain(decimal(6)),
+        "io.debezium.data.Bits" => FieldForm::Bits,
+        "date" | "io.debezium.time.Date" | "org.apache.kafka.connect.data.Date" => FieldForm::Unit(ValueUnit::Days),
+        "org.apache.kafka.connect.data.Timestamp" => FieldForm::ConnectTimestamp,
+        "local-timestamp-millis" | "io.debezium.time.Timestamp" => FieldForm::Unit(ValueUnit::LocalMs),
+        "local-timestamp-micros" | "io.debezium.time.MicroTimestamp" => FieldForm::Unit(ValueUnit::LocalUs),
+        "local-timestamp-nanos" | "io.debezium.time.NanoTimestamp" => FieldForm::Unit(ValueUnit::LocalNs),
+        "timestamp-millis" => FieldForm::Unit(ValueUnit::Ms),
+        "timestamp-micros" => FieldForm::Unit(ValueUnit::Us),
+        "timestamp-nanos" => FieldForm::Unit(ValueUnit::Ns),
+        "io.debezium.time.ZonedTimestamp" => FieldForm::Plain(ColumnType::Timestamp),
+        "io.debezium.time.IsoTimestamp" => FieldForm::LocalText(ColumnType::Timestamp),
+        "io.debezium.time.IsoDate" => FieldForm::LocalText(ColumnType::Date),
+        _ => return None,
+    })
 }
 
 impl FieldForm {
@@ -114,10 +140,10 @@ impl FieldForm {
     pub fn column_type(&self) -> Option<ColumnType> {
         Some(match self {
             Self::Plain(ColumnType::Text) | Self::Mysql(..) | Self::Unit(ValueUnit::Digits) => return None,
-            Self::Plain(kind) => *kind,
+            Self::Plain(kind) | Self::Unknown(kind) | Self::LocalText(kind) => *kind,
             Self::Unit(ValueUnit::Days) => ColumnType::Date,
             Self::Unit(ValueUnit::Unsigned) | Self::Bits => ColumnType::Int,
-            Self::Unit(_) => ColumnType::Timestamp,
+            Self::Unit(_) | Self::ConnectTimestamp => ColumnType::Timestamp,
             Self::Decimal { scale } => decimal(*scale),
             Self::Bytes => ColumnType::Text,
             Self::Float => ColumnType::Double,

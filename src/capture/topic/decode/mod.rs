@@ -19,7 +19,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::avro::{AvroSchema, framed};
-pub use self::envelope::{DecodedMessage, MessageChange, SnapshotStep};
+pub use self::envelope::{DecodedMessage, MessageChange, SnapshotStep, UNWRAPPED_PREFIX};
 use self::field::{FieldType, FieldTypes};
 use self::json::{RawJson, RawObject};
 
@@ -60,11 +60,19 @@ pub struct MessagePart<'a> {
     pub types: Arc<FieldTypes>,
 }
 
+/// What a registry has said of an id.
+struct RegistryAnswer {
+    /// `None`: it has no such Avro schema.
+    schema: Option<AvroSchema>,
+    /// It holds for messages up to this time, Unix milliseconds.
+    until_ms: i64,
+}
+
 /// Remembers schemas.
 #[derive(Default)]
 pub struct MessageDecoder {
-    /// By id. `None`: the registry has no such Avro schema.
-    avro: BTreeMap<u32, Option<AvroSchema>>,
+    /// By id.
+    avro: BTreeMap<u32, RegistryAnswer>,
     avro_bytes: usize,
     /// Those within messages, by a hash of their text.
     inline: BTreeMap<u64, Arc<FieldTypes>>,
@@ -76,16 +84,26 @@ pub struct MessageDecoder {
 impl MessageDecoder {
     /// The id of a schema that has to be added before this message is read.
     pub fn lacks(&self, message: &TopicMessage) -> Option<u32> {
-        schema_ids(message).find(|id| !self.avro.contains_key(id))
+        schema_ids(message).find(|id| self.avro.get(id).is_none_or(|answer| answer.until_ms < message.at_ms))
     }
 
     pub fn add_schema(&mut self, id: u32, texts: &[String], needed_by: &TopicMessage) {
+        self.avro_bytes += texts.iter().map(String::len).sum::<usize>();
+        self.remember(id, RegistryAnswer { schema: AvroSchema::parse(texts), until_ms: i64::MAX }, needed_by);
+    }
+
+    /// For a message after `until_ms` the registry is asked again.
+    pub fn add_missing_schema(&mut self, id: u32, until_ms: i64, needed_by: &TopicMessage) {
+        self.remember(id, RegistryAnswer { schema: None, until_ms: until_ms.max(needed_by.at_ms) }, needed_by);
+    }
+
+    fn remember(&mut self, id: u32, answer: RegistryAnswer, needed_by: &TopicMessage) {
         if self.avro_bytes > MOST_SCHEMA_BYTES {
             self.avro.retain(|known, _| schema_ids(needed_by).any(|id| id == *known));
             self.avro_bytes = 0;
         }
-        self.avro_bytes += texts.iter().map(String::len).sum::<usize>() + size_of::<AvroSchema>();
-        self.avro.insert(id, AvroSchema::parse(texts));
+        self.avro_bytes += size_of::<RegistryAnswer>();
+        self.avro.insert(id, answer);
     }
 
     pub fn part<'a>(&mut self, bytes: &'a [u8]) -> Result<MessagePart<'a>, String> {
@@ -93,8 +111,8 @@ impl MessageDecoder {
             return Err(format!("it is larger than {} MiB", MOST_MESSAGE_BYTES >> 20));
         }
         if let Some((id, body)) = framed(bytes) {
-            let schema = self.avro.get(&id).ok_or("it looks like Avro, which needs a schema `registry`")?;
-            let schema = schema.as_ref().ok_or_else(|| format!("the registry has no Avro schema {id}"))?;
+            let answer = self.avro.get(&id).ok_or("it looks like Avro, which needs a schema `registry`")?;
+            let schema = answer.schema.as_ref().ok_or_else(|| format!("the registry has no Avro schema {id}"))?;
             let json = schema.to_json(body).ok_or_else(|| format!("it does not fit its Avro schema {id}"))?;
             return Ok(MessagePart { json: json.into(), types: schema.fields.clone() });
         }
@@ -170,7 +188,8 @@ fn schema_ids(message: &TopicMessage) -> impl Iterator<Item = u32> {
 
 fn of_connect(schema: &Value) -> FieldTypes {
     let row = connect_fields(schema).find(|(name, _)| *name == "after").map_or(schema, |(_, row)| row);
-    connect_fields(row).map(|(name, schema)| (name.to_owned(), FieldType::of_schema(schema))).collect()
+    let of_field = |schema: &Value| FieldType::of_schema(schema, schema["optional"] == true);
+    connect_fields(row).map(|(name, schema)| (name.to_owned(), of_field(schema))).collect()
 }
 
 fn connect_fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {

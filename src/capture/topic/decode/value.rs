@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use arrow::datatypes::i256;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, Datelike, NaiveDateTime, NaiveTime, Timelike};
 use holdfast_model::expr::{ParsedTime, exact_number, parsed_time};
@@ -20,6 +21,8 @@ use crate::rows::column_conversion::{self, ColumnConversion};
 const NO_UNIT: &str = "it is a number, and the message does not say its unit; name that in [source.kafka] units";
 const NO_SCALE: &str = "it may be Base64, and the message does not say its scale; turn the converter's schemas on, or set \
     decimal.handling.mode=string and give the column the unit \"digits\"";
+const NO_ZONE: &str = "Kafka Connect's Timestamp may be an instant, or a local time of Debezium; give the column the unit \"ms\" or \"local_ms\"";
+const NO_MEANING: &str = "its logical type is not known; name its unit in [source.kafka] units, or make it a text";
 const NO_NUMBER: &str = "it is not a number that the column can hold";
 const NO_TIME: &str = "it is not a time between the years 1 and 9999, in whole microseconds";
 
@@ -43,6 +46,13 @@ impl ColumnValue<'_> {
             ColumnType::Timestamp => SourceCell::DateTime(civil(NaiveDateTime::default())),
             ColumnType::Date => SourceCell::Date(civil(NaiveDateTime::default())),
         })
+    }
+
+    pub fn into_owned(self) -> ColumnValue<'static> {
+        match self {
+            Self::Cell(cell) => ColumnValue::Cell(cell),
+            Self::Text(text) => ColumnValue::Text(text.into_owned().into()),
+        }
     }
 
     pub fn cell(&self) -> SourceCell<'_> {
@@ -99,7 +109,15 @@ impl FieldReader<'_> {
     }
 
     fn unit(&self) -> Option<ValueUnit> {
-        if let Some(FieldForm::Unit(unit)) = self.form { Some(*unit) } else { self.unit }
+        match self.form {
+            Some(FieldForm::Unit(unit)) => Some(*unit),
+            Some(FieldForm::ConnectTimestamp) => {
+                let is_instant = matches!(self.unit, Some(ValueUnit::Ms | ValueUnit::Utc));
+                let is_local = self.format == MessageFormat::Debezium || !is_instant;
+                Some(if is_local { ValueUnit::LocalMs } else { ValueUnit::Ms })
+            }
+            _ => self.unit,
+        }
     }
 
     fn text<'a>(&self, json: RawJson<'a>, text: Cow<'a, str>) -> Result<Cow<'a, str>, &'static str> {
@@ -123,9 +141,10 @@ impl FieldReader<'_> {
             (Some(FieldForm::Decimal { scale: 0 } | FieldForm::Unit(ValueUnit::Unsigned)), _) => {
                 Ok(scaled(self.number(json, &text)?, 0)?.to_string().into())
             }
-            (Some(FieldForm::Decimal { .. } | FieldForm::Bits | FieldForm::Unit(_)), _) => {
-                Err("it is an encoded number or time; give the column that type")
-            }
+            (
+                Some(FieldForm::Decimal { .. } | FieldForm::Bits | FieldForm::Unit(_) | FieldForm::ConnectTimestamp),
+                _,
+            ) => Err("it is an encoded number or time; give the column that type"),
             _ => Ok(text),
         }
     }
@@ -137,14 +156,14 @@ impl FieldReader<'_> {
             (_, Some(parts)) => {
                 let scale = parts.number("scale").and_then(|it| it.try_into().ok());
                 let (digits, scale) = parts.text("value").zip(scale).ok_or(NO_NUMBER)?;
-                (signed(&bytes(&digits)?)?, scale)
+                signed(&bytes(&digits)?, scale)?
             }
-            (Some(FieldForm::Decimal { scale }), _) if json.is_string() => (signed(&bytes(text)?)?, *scale),
-            (Some(FieldForm::Bits), _) => (signed(&Vec::from_iter(bytes(text)?.into_iter().chain([0]).rev()))?, 0),
+            (Some(FieldForm::Decimal { scale }), _) if json.is_string() => signed(&bytes(text)?, *scale)?,
+            (Some(FieldForm::Bits), _) => signed(&Vec::from_iter(bytes(text)?.into_iter().chain([0]).rev()), 0)?,
             (Some(FieldForm::Bytes), _) => return Err(NO_SCALE),
             // "1234" is the Base64 of a number, too.
             (None, _) if json.is_string() && self.may_be_base64(text) => return Err(NO_SCALE),
-            _ => exact_number(text).ok_or(NO_NUMBER)?,
+            _ => exact_number(text).or_else(|| exact_number(without_last_zeros(text)?)).ok_or(NO_NUMBER)?,
         };
         match self.unit() {
             Some(ValueUnit::Unsigned) if number.0 < 0 => {
@@ -169,6 +188,13 @@ impl FieldReader<'_> {
     }
 
     fn time(&self, text: &str, zone: Tz) -> Result<NaiveDateTime, &'static str> {
+        let has_local_times = zone != Tz::UTC && self.format != MessageFormat::Debezium;
+        let text = match (self.form, self.unit) {
+            (Some(FieldForm::Unknown(_)), None) => return Err(NO_MEANING),
+            (Some(FieldForm::ConnectTimestamp), None) if has_local_times => return Err(NO_ZONE),
+            (Some(FieldForm::LocalText(_)), _) => text.trim_end_matches('Z'),
+            _ => text,
+        };
         let time = match text.parse::<i64>().ok().map(|whole| (whole.into(), 0)).or_else(|| exact_number(text)) {
             Some(number) => since_1970(number, self.unit())?,
             None => parsed_time(text).ok_or(NO_TIME)?,
@@ -214,11 +240,20 @@ fn bytes(base64: &str) -> Result<Vec<u8>, &'static str> {
     BASE64_STANDARD.decode(base64).map_err(|_| "it is not Base64")
 }
 
-/// Two's complement, the highest byte first.
-fn signed(bytes: &[u8]) -> Result<i128, &'static str> {
-    let (first, rest) = bytes.split_first().ok_or(NO_NUMBER)?;
-    let append = |number: i128, byte: &u8| Some(number.checked_mul(256)? + i128::from(*byte));
-    rest.iter().try_fold(first.cast_signed().into(), append).ok_or(NO_NUMBER)
+/// `None`: it is no plain number with a point.
+fn without_last_zeros(text: &str) -> Option<&str> {
+    (text.contains('.') && !text.contains(['e', 'E'])).then(|| text.trim_end_matches('0'))
+}
+
+/// Two's complement, the highest byte first. A wide scale is lowered until the digits fit.
+fn signed(bytes: &[u8], mut scale: i32) -> Result<(i128, i32), &'static str> {
+    let mut wide = [if bytes.first().ok_or(NO_NUMBER)?.cast_signed() < 0 { 0xff } else { 0 }; 32];
+    wide[32usize.checked_sub(bytes.len()).ok_or(NO_NUMBER)?..].copy_from_slice(bytes);
+    let (mut digits, ten) = (i256::from_be_bytes(wide), i256::from_i128(10));
+    while digits.to_i128().is_none() && digits % ten == i256::ZERO {
+        (digits, scale) = (digits / ten, scale.checked_sub(1).ok_or(NO_NUMBER)?);
+    }
+    Ok((digits.to_i128().ok_or(NO_NUMBER)?, scale))
 }
 
 fn civil(time: NaiveDateTime) -> Civil {

@@ -188,7 +188,13 @@ fn stored_cohorts_of(measure: Arc<Measure>, by: &str) -> Result<TileKind, String
     let first_month = shared_column(std::slice::from_ref(&measure), by)?;
     let is_time =
         measure.dimension(by).is_some_and(|it| matches!(it.data_type, DataType::Timestamp(..) | DataType::Date32));
-    let is_count = matches!(&measure.formula, Formula::Part(part) if matches!(part.function, PartFunction::Count | PartFunction::CountDistinct) && !part.looks_back());
+    let is_count = match &measure.formula {
+        Formula::Part(part) if part.looks_back() => false,
+        // A metric's count is added up over its windows.
+        Formula::Part(part) if part.function == PartFunction::Sum => part.is_whole_number && part.money.is_none(),
+        Formula::Part(part) => matches!(part.function, PartFunction::Count | PartFunction::CountDistinct),
+        _ => false,
+    };
     match is_time && is_count && measure.has_grain(WindowKind::Month) {
         true => Ok(TileKind::Cohorts { measure, first_month: Some(first_month) }),
         false => Err(format!(

@@ -62,6 +62,8 @@ pub fn whole_number(column: &ArrayRef, row: usize) -> Option<i64> {
     match AnswerColumn::new(column) {
         column if column.is_null(row) => None,
         AnswerColumn::Int(values) => Some(values.value(row)),
+        // A sum of whole numbers.
+        AnswerColumn::Decimal(values, 0) => values.value(row).try_into().ok(),
         AnswerColumn::Timestamp(values) => Some(values.value(row)),
         AnswerColumn::Date(values) => Some(values.value(row).into()),
         _ => None,

@@ -346,7 +346,7 @@ fn odd_tables_give_a_configuration_that_runs_or_a_way_out() {
     let address = format!("mysql://holdfast@127.0.0.1:{}/shop", server.port());
     let init = format!("HOLDFAST_DB_PASSWORD={PASSWORD} holdfast init {address} --force");
     for (flags, code, parts) in [
-        ("--table single", 1, ["no column looks like a merchant", "Possible: 'id', 'kind'"]),
+        ("--table single", 0, ["one shop", "unsure: total has whole numbers, which may be cents"]),
         ("--table single --merchant kind", 0, ["as --merchant says", "rows without 'sold_at' are in no metric"]),
         ("--table timeless", 1, ["no column has dates or times", "--time"]),
         ("--table items", 0, ["a delete in shop.single may cascade to 'items'", "has the table read again"]),

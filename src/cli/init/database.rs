@@ -242,7 +242,9 @@ pub trait SourceDatabase: Sized {
             self.screen(database, &mut schema, *table, proposal).await?;
         }
         if let Some(query) = &mut query {
-            query.lines = EvidenceReader { database: self, name: database }.of_lines(&schema, query).await;
+            let mut evidence = EvidenceReader { database: self, name: database };
+            query.lines = evidence.of_lines(&schema, query).await;
+            query.lacks_amounts = evidence.lacks_amounts(&schema, query).await?;
         }
         Ok(ShopGuess { shop: ShopProposal::new(&schema, &named, choices), schema, query })
     }

@@ -64,6 +64,16 @@ impl<D: SourceDatabase> EvidenceReader<'_, D> {
         Ok(())
     }
 
+    /// There are sales, and each lacks a factor of its amount.
+    pub async fn lacks_amounts(&mut self, schema: &ShopSchema, query: &SalesQuery) -> Result<bool, CommandFailure> {
+        if query.factors.is_empty() {
+            return Ok(false);
+        }
+        let rows = self.rows(schema, query.sales, &Vec::from_iter(query.factors.iter().map(String::as_str))).await?;
+        let is_nothing = |value: &String| value.is_empty() || value.parse() == Ok(0.0);
+        Ok(!rows.is_empty() && rows.iter().all(|row| row.iter().any(is_nothing)))
+    }
+
     pub async fn of_lines(&mut self, schema: &ShopSchema, query: &SalesQuery) -> Option<LineEvidence> {
         let comparison = LineComparison::new(schema, query)?;
         // The user may lack the right to read the totals, which the dashboard does not need.

@@ -130,8 +130,14 @@ pub fn mentions_seller(name: &str) -> bool {
 pub fn is_discount(name: &str) -> bool {
     let name = squashed(name);
     part("discount promotion coupon rabatt 优惠 折扣", &name).is_some()
-        && part("before after", &name).is_none()
+        && part("before after undiscounted", &name).is_none()
         && !name.ends_with("id")
+}
+
+/// In either order.
+pub fn are_net_and_gross(one: &str, other: &str) -> bool {
+    let as_gross = |name: &str| squashed(name).replace("net", "gross");
+    one != other && as_gross(one) == as_gross(other)
 }
 
 /// Of a time.

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::database::{CaptureAccess, ReportSession, SourceDatabase};
 use super::postgres::PostgresDatabase;
 use super::proposal::ColumnChoices;
-use super::report::cells::{CellChoice, CellComparison, CellName, CellValues, Cells, MOST_CELLS};
+use super::report::cells::{CellChoice, CellComparison, CellName, CellValues, Cells, GroupSpellings, MOST_CELLS};
 use super::report::shape::ReportShape;
 use super::{report_tables, usage};
 use crate::client::{Client, ServerAddress};
@@ -163,6 +163,7 @@ impl ProveArgs {
             ReportSession { database: usual, zone: &server.setting(calendar, now_us), timeout: DATABASE_TIMEOUT };
         let (mut comparison, mut nowhere) = (CellComparison::default(), 0);
         let mut choice = CellChoice { sellers: self.keys.clone(), from: self.from, to: self.to };
+        let mut spellings = GroupSpellings::new(loaded.catalog.collation());
         for _ in 0..MOST_ROUNDS {
             let rows = database.report(&session, &shape.database_query(&choice)).await?;
             if rows.len() > MOST_CELLS {
@@ -170,10 +171,11 @@ impl ProveArgs {
                     "the query gives more than {MOST_CELLS} sellers' days; choose some with --from, --to or --key"
                 )));
             }
-            let mut expected = shape.cells(rows);
+            let mut expected = spellings.unified(shape.cells(rows));
             nowhere = nowhere.max(expected.keys().filter(|cell| shape.is_nowhere(cell)).count());
             expected.retain(|cell, _| !shape.is_nowhere(cell));
-            comparison.add_round(&expected, &of_holdfast(&client, &shape, &choice.pages(&expected)).await?);
+            let found = of_holdfast(&client, &shape, &choice.pages(&expected)).await?;
+            comparison.add_round(&expected, &spellings.unified(found));
             let Some(narrowed) = comparison.narrowed(&choice) else { break };
             choice = narrowed;
         }
@@ -203,11 +205,9 @@ impl ProveArgs {
                 "{changing} changed during each of {MOST_ROUNDS} comparisons, such as {seller} {day}; --to leaves today out\n"
             );
         }
-        text.extend(
-            (nowhere > 0).then(|| {
-                format!("{nowhere} groups of the query have no seller or no day, so no dashboard shows them\n")
-            }),
-        );
+        text.extend((nowhere > 0).then(|| {
+            format!("groups of the query that no dashboard shows, since they have no seller or no day: {nowhere}\n")
+        }));
         output::print_data(&text)?;
         match (differing, changing) {
             (0, 0) => Ok(()),

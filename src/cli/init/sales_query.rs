@@ -27,6 +27,8 @@ pub struct SalesQuery {
     pub discount: Option<String>,
     /// `None` until rows were read, or if they do not tell.
     pub lines: Option<LineEvidence>,
+    /// In all rows that were read.
+    pub lacks_amounts: bool,
     /// No table with inherited columns gives it.
     pub needs_view: bool,
 }
@@ -64,6 +66,7 @@ impl SalesQuery {
             factors: own.factors.clone(),
             discount: own.discount.clone(),
             lines: None,
+            lacks_amounts: false,
             needs_view,
         };
         let on_chain = RoleSearch::new(schema, sales, None).choose(choices).ok().filter(|_| has_proposal);
@@ -71,7 +74,8 @@ impl SalesQuery {
             named.len() <= 1 && choices.keep.is_empty() && choices.key.is_none() && choices.merchant != none();
         let free =
             RoleSearch::new(schema, sales, None).with_several_parents().choose(choices).ok().filter(|_| is_plain);
-        let free = free.filter(|roles| roles.has_all(choices)).map(|mut roles| {
+        let can_own = |roles: &ColumnRoles| roles.merchant.iter().all(|it| schema.column(&it.value).is_int_or_text());
+        let free = free.filter(|roles| roles.has_all(choices) && can_own(roles)).map(|mut roles| {
             let is_sure =
                 |it: &ReachedColumn| choices.merchant.is_some() || meaning::is_seller(&schema.column(it).name);
             roles.merchant = roles.merchant.filter(|it| roles.has_real_merchant && is_sure(&it.value));

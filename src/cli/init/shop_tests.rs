@@ -8,10 +8,12 @@ use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_config::{ConfigFile, Layers, Loaded};
 
 use super::declared::declared;
+use super::line_totals::LineEvidence;
 use super::proposal::ColumnChoices;
+use super::sales_query::SalesQuery;
 use super::schema::{DeclaredReference, ShopSchema};
 use super::shop::ShopProposal;
-use super::text;
+use super::{text, unsure};
 
 /// Tables end with `;`, and are a name and columns. A column is `[*]name[?][:type[=value,…]][>parent]`: `*` is the key, `?` allows null, and
 /// `>` declares a foreign key.
@@ -452,4 +454,22 @@ fn more_measures_and_dashboards_can_be_appended_in_either_style() {
         let loaded = Loaded::new(Layers::new(Some(file), [])).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!((loaded.config.measures.len(), loaded.config.dashboards.len()), (4, 2));
     }
+}
+
+#[test]
+fn an_amount_is_unsure_if_it_has_a_gross_twin_or_its_rows_speak_against_it() {
+    let reasons = |columns: &str, add_evidence: fn(&mut SalesQuery)| {
+        let schema = schema(&format!("orders *id seller_id created_at:t {columns}"));
+        let choices = ColumnChoices::default();
+        let mut query = SalesQuery::new(&schema, &[], &choices, true).expect("it has sales");
+        add_evidence(&mut query);
+        unsure::find(&schema, Some(&query), &choices, false).into_iter().map(|it| it.reason).collect::<String>()
+    };
+    assert_eq!(reasons("total:m", |_| ()), "");
+    assert!(reasons("total_net_amount:m total_gross_amount:m", |_| ()).contains("is added up, and not total_"));
+    assert!(reasons("total:m", |query| query.lacks_amounts = true).contains("total is null or zero"));
+    let differs = |query: &mut SalesQuery| {
+        query.lines = Some(LineEvidence::Differ { orders: 2, compared: 9, total: "carts.total".into() });
+    };
+    assert!(reasons("total:m", differs).contains("does not add up to carts.total in 2 of the last 9"));
 }

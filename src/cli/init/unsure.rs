@@ -103,9 +103,15 @@ fn of_amount(schema: &ShopSchema, query: &SalesQuery) -> Option<String> {
     let amount = columns.iter().find(is_money)?;
     let is_cents = words(&amount.name).iter().any(|word| word == "cents");
     let is_ignored = |it: &&SurveyedColumn| it.discounts.is_some() && query.discount.as_ref() != Some(&it.name);
+    let sum = query.factors.join(" * ");
+    if query.lacks_amounts {
+        return Some(format!("{sum} is null or zero in all of the last rows"));
+    }
     if let Some(LineEvidence::Differ { orders, compared, total }) = &query.lines {
-        let sum = query.factors.join(" * ");
         return Some(format!("{sum} does not add up to {total} in {orders} of the last {compared} orders"));
+    }
+    if let Some(other) = columns.iter().find(|it| meaning::are_net_and_gross(&amount.name, &it.name)) {
+        return Some(format!("{} is added up, and not {}", amount.name, other.name));
     }
     match columns.iter().find(is_ignored).filter(|_| query.lines != Some(LineEvidence::AddUp)) {
         _ if amount.kind == Ok(ColumnType::Int) && !is_cents => {

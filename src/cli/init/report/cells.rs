@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::NaiveDate;
 use holdfast_capture::source_settings::SourceKind;
+use holdfast_model::collation::Collation;
 
 use super::shape::ReportShape;
 use crate::init::names::sql_name;
@@ -132,6 +133,35 @@ impl ReportShape<'_> {
     /// Can no dashboard show it?
     pub fn is_nowhere(&self, cell: &CellName) -> bool {
         cell.day.is_empty() || cell.day.starts_with("0000") || self.seller.value.is_some() && cell.seller.is_empty()
+    }
+}
+
+/// Under a collation, each side may show any of a group's spellings. The first one that was seen names it.
+pub struct GroupSpellings {
+    collation: Collation,
+    /// By their equality keys.
+    first: BTreeMap<Vec<u8>, String>,
+}
+
+impl GroupSpellings {
+    pub fn new(collation: Collation) -> Self {
+        Self { collation, first: BTreeMap::new() }
+    }
+
+    /// If a side has two spellings of one group, it has another collation. Then its cells stay as they are, and differ.
+    pub fn unified(&mut self, cells: Cells) -> Cells {
+        let mut unified = Cells::new();
+        for (name, values) in &cells {
+            let groups = name.groups.iter().map(|text| self.spelling(text)).collect();
+            unified.insert(CellName { groups, ..name.clone() }, values.clone());
+        }
+        if unified.len() == cells.len() { unified } else { cells }
+    }
+
+    fn spelling(&mut self, text: &str) -> String {
+        let mut key = Vec::new();
+        self.collation.write_equality_key(text, &mut key);
+        self.first.entry(key).or_insert_with(|| text.to_owned()).clone()
     }
 }
 

@@ -175,4 +175,6 @@ fn maintained_cohorts_equal_those_from_all_rows_also_after_first_orders_are_dele
         assert_eq!(tiles[0]["cohorts"], tiles[1]["cohorts"]);
         earlier = tiles[1]["cohorts"].clone();
     }
+    let tiles = shop.get("/api/v1/dashboards/both?key=3&timezone=Asia/Tokyo")["tiles"].clone();
+    assert!(tiles[0]["quality"]["exact"] == true && tiles[1]["quality"]["exact"] == false, "{tiles}");
 }

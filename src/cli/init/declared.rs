@@ -32,6 +32,7 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
             may_be_null: *may_be_null,
             may_be_time,
             has_zone: declared.base() == "timestamp",
+            is_padded: declared.base() == "char",
             is_bigint: declared.base() == "bigint",
             is_unwanted,
             is_narrowed: remark.is_some(),

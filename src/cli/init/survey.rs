@@ -56,6 +56,8 @@ pub struct SurveyedColumn {
     pub is_bigint: bool,
     /// Its times are instants, which a session shows in its zone.
     pub has_zone: bool,
+    /// A `char(n)`, which is captured without its padding.
+    pub is_padded: bool,
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
     pub is_unwanted: Option<UnwantedReason>,
@@ -104,6 +106,7 @@ impl SurveyedColumn {
             ticks_in_second: 1,
             is_bigint: false,
             has_zone: false,
+            is_padded: false,
             may_be_null: false,
             is_unwanted: None,
             is_spare: None,

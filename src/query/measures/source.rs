@@ -54,6 +54,8 @@ pub struct MeasureSource {
     /// The column that says how many rows each of a metric's stands for.
     pub row_count: Option<String>,
     pub clocks: SourceClocks,
+    /// A maintained view has computed its time, so not even its hours are instants.
+    pub has_computed_time: bool,
 }
 
 /// Whose days a source's time gives.
@@ -164,6 +166,7 @@ impl MeasureSource {
                 .find(|it| it.argument.is_none() && it.filter.is_none())
                 .map(|it| it.name.to_string()),
             clocks: if metric.zone_by.is_some() { SourceClocks::Own } else { SourceClocks::Cluster },
+            has_computed_time: Self::is_time_computed(rows, catalog),
             schema,
         }
     }
@@ -188,7 +191,16 @@ impl MeasureSource {
         let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
         let time = table.has_time().then_some(0);
         let source = Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog);
-        Ok(Self { risks: risks_in(rows, catalog), ..source })
+        let has_computed_time = Self::is_time_computed(table, catalog);
+        let clocks = if has_computed_time { SourceClocks::Cluster } else { source.clocks };
+        Ok(Self { risks: risks_in(rows, catalog), clocks, has_computed_time, ..source })
+    }
+
+    fn is_time_computed(table: &Table, catalog: &Catalog) -> bool {
+        catalog.maintained_view(&table.name).is_some_and(|kept| {
+            let plain = Self::of_view(&kept.view, Some(&table.columns[table.time].name), &kept.planned_with);
+            plain.ok().is_none_or(|plain| plain.clocks == SourceClocks::Cluster)
+        })
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -263,6 +275,7 @@ impl MeasureSource {
             rows_of: None,
             row_count: None,
             clocks: if is_by_day || time.is_none() { SourceClocks::Dates } else { SourceClocks::Instants },
+            has_computed_time: false,
             time,
             schema,
         }
@@ -387,7 +400,11 @@ impl MeasureSource {
     /// A metric without its longer windows, so that the days of any zone with the same hours can be made of it.
     pub fn by_its_hours(&self) -> Option<Self> {
         let tables: Vec<_> = self.tables.iter().filter(|(window, _)| *window <= WindowKind::Hour).cloned().collect();
-        (self.is_metric && !tables.is_empty()).then(|| Self { tables, clocks: SourceClocks::Instants, ..self.clone() })
+        (self.is_metric && !self.has_computed_time && !tables.is_empty()).then(|| Self {
+            tables,
+            clocks: SourceClocks::Instants,
+            ..self.clone()
+        })
     }
 
     /// A dimension, or any other such column of a metric's rows.

@@ -80,6 +80,9 @@ impl VisitorMut for Rewriter<'_> {
         if self.server != SourceKind::Postgres {
             return self.of_mysql(expr);
         }
+        if let Some(column) = self.compared_with_padding(expr) {
+            return ControlFlow::Break(format!("the padding of {column} matters in {expr}; cast it to text"));
+        }
         if let Some(new) = self.of_postgres(expr) {
             *expr = new;
         }
@@ -144,6 +147,25 @@ impl Rewriter<'_> {
         name.parse::<Collation>().inspect_err(unknown).ok()
     }
 
+    /// PostgreSQL's `like` sees the padding of a `char(n)`, and its `=` ignores a constant's.
+    fn compared_with_padding<'e>(&self, expr: &'e Expr) -> Option<&'e Expr> {
+        let is_padded = |side: &Expr| {
+            matches!(side, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
+                && self.scope.column(side).is_some_and(|found| found.column.is_padded)
+        };
+        let ends_with_space = |side: &Expr| as_text(side).is_some_and(|text| text.ends_with(' '));
+        let is_prefix =
+            |pattern: &Expr| as_text(pattern).is_some_and(|it| it.ends_with('%') && !it.contains(['_', ' ']));
+        let column: &Expr = match expr {
+            Expr::Like { expr, pattern, .. } | Expr::ILike { expr, pattern, .. } if !is_prefix(pattern) => expr,
+            Expr::InList { expr, list, .. } if list.iter().any(ends_with_space) => expr,
+            Expr::BinaryOp { left, right, .. } if ends_with_space(right) => left,
+            Expr::BinaryOp { left, right, .. } if ends_with_space(left) => right,
+            _ => return None,
+        };
+        is_padded(column).then_some(column)
+    }
+
     fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {
         use BinaryOperator::{Arrow, AtArrow, Divide, Eq, HashArrow, HashLongArrow, LongArrow, NotEq};
         let function =
@@ -182,6 +204,11 @@ impl Rewriter<'_> {
                     ))
                 };
                 match found.name.as_str() {
+                    // It skips nulls.
+                    "concat" => Some(call(
+                        "concat_ws",
+                        [text("")].into_iter().chain(found.arguments.iter().map(|it| (*it).clone())),
+                    )),
                     "to_timestamp" if rest.is_empty() => Some(call("from_unixtime", [(*first).clone()])),
                     "json_extract_path" | "jsonb_extract_path" => with_path("json_extract"),
                     "json_extract_path_text" | "jsonb_extract_path_text" => with_path("json_value"),

@@ -44,7 +44,7 @@ pub fn adds_up(expr: &Expr) -> bool {
         Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => adds_up(expr),
         _ => as_call(expr).filter(|call| call.function.over.is_none()).is_some_and(|call| match call.name.as_str() {
             "sum" | "count" => matches!(&call.function.args, FunctionArguments::List(list) if list.duplicate_treatment != Some(DuplicateTreatment::Distinct)),
-            "coalesce" | "ifnull" | "round" | "trunc" | "truncate" | "floor" => call.arguments.first().is_some_and(|it| adds_up(it)),
+            "coalesce" | "ifnull" | "nullif" | "round" | "trunc" | "truncate" | "floor" => call.arguments.first().is_some_and(|it| adds_up(it)),
             _ => false,
         }),
     }

@@ -332,15 +332,6 @@ impl<'a> ReportShape<'a> {
     }
 
     fn take_values(&mut self, columns: Vec<usize>, is_grouped: bool) -> Result<(), String> {
-        let value = |column: &usize| {
-            Some(ReportValue { column: *column, formula: ValueFormula::of(&self.columns[*column].expr)? })
-        };
-        if let Some(values) =
-            columns.iter().map(value).collect::<Option<_>>().filter(|_| is_grouped && self.can_ungroup())
-        {
-            (self.form, self.values) = (RowsForm::Ungrouped, values);
-            return Ok(());
-        }
         let amount = &self.columns[columns[0]];
         let is_summed = |expr: &Expr| {
             any_part(expr, |it| as_call(it).is_some_and(|call| call.function.over.is_some() && call.name == "sum"))
@@ -350,6 +341,15 @@ impl<'a> ReportShape<'a> {
                 "'{}' cannot be added up over days; select a plain sum, or name one with --amount",
                 amount.written
             ));
+        }
+        let value = |column: &usize| {
+            Some(ReportValue { column: *column, formula: ValueFormula::of(&self.columns[*column].expr)? })
+        };
+        if let Some(values) =
+            columns.iter().map(value).collect::<Option<_>>().filter(|_| is_grouped && self.can_ungroup())
+        {
+            (self.form, self.values) = (RowsForm::Ungrouped, values);
+            return Ok(());
         }
         let sum = |column| ReportValue { column, formula: ValueFormula::of_all("sum", Some(place_name(column))) };
         self.values =

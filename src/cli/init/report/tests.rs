@@ -9,7 +9,10 @@ use crate::init::declared::declared;
 use crate::init::proposal::ColumnChoices;
 
 const TABLES: [(&str, &str); 2] = [
-    ("orders", "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob"),
+    (
+        "orders",
+        "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5)",
+    ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
 ];
 
@@ -115,12 +118,20 @@ fn a_report_that_gives_no_dashboard_is_refused_with_the_way_out() {
             "select seller_id, date(paid_at), sum(sum(total)) over (order by 2) from orders group by 1, 2",
             "added up over days",
         ),
+        ("select seller_id, date(paid_at), sum(total) - 5 from orders group by 1, 2", "added up over days"),
+        ("select seller_id, paid_at, total from orders where code like 'ab'", "padding of code"),
+        ("select seller_id, paid_at, total from orders where code = 'ab '", "cast it to text"),
         ("select seller_id, paid_at, total from orders limit 10", "leave its limit out"),
         ("select seller_id, paid_at, total from orders where paid_at > now()", "the present time"),
         ("select seller_id, paid_at, total from orders where photo is null", "orders.photo cannot be captured"),
     ] {
         assert_has(sql, &["error: ", way_out]);
     }
+}
+
+#[test]
+fn the_concat_of_postgresql_skips_nulls() {
+    assert_has("select seller_id, paid_at, total from orders where concat(id, total) <> ''", &["concat_ws('', "]);
 }
 
 fn cells(values: &[(&str, &str)]) -> Cells {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all requests and errors of the browser are recorded. Every wait has a time limit.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -26,6 +26,8 @@ pub struct Browser {
     pub requests: Vec<String>,
     /// Errors and warnings on the console, and uncaught exceptions.
     pub complaints: Vec<String>,
+    /// Addresses of all responses, by their status.
+    responses: BTreeMap<u64, Vec<String>>,
     _profile: TempDir,
 }
 
@@ -70,6 +72,7 @@ impl Browser {
             events: VecDeque::new(),
             requests: Vec::new(),
             complaints: Vec::new(),
+            responses: BTreeMap::new(),
             _profile: profile,
         };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
@@ -120,6 +123,11 @@ impl Browser {
             "Network.requestWillBeSent" => {
                 self.requests.push(params["request"]["url"].as_str().unwrap_or_default().to_owned());
             }
+            "Network.responseReceived" => {
+                let status = params["response"]["status"].as_u64().expect("a response has a status");
+                let url = params["response"]["url"].as_str().unwrap_or_default();
+                self.responses.entry(status).or_default().push(url.to_owned());
+            }
             "Runtime.exceptionThrown" | "Runtime.consoleAPICalled" => self.complaints.push(params.to_string()),
             "Log.entryAdded" if params["entry"]["level"] != "verbose" => self.complaints.push(params.to_string()),
             _ => {}
@@ -128,6 +136,11 @@ impl Browser {
         if self.events.len() > 1_000 {
             self.events.pop_front();
         }
+    }
+
+    /// The addresses that were answered with this status.
+    pub fn answered_with(&self, status: u64) -> &[String] {
+        self.responses.get(&status).map_or(&[], Vec::as_slice)
     }
 
     /// Opens a page, and waits until it is loaded.

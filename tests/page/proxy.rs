@@ -60,7 +60,8 @@ fn a_seller_logs_in_under_a_path_and_the_dashboard_stays_current_without_events(
     browser.until(&format!(
         "location.pathname === '{PREFIX}/explore' && document.getElementById('who')?.textContent === 'shop'"
     ));
-    assert!(!browser.complaints.concat().contains("404"), "{:?}", browser.complaints);
+    assert!(browser.answered_with(200).iter().any(|it| it.starts_with(&url)), "responses are recorded");
+    assert_eq!(browser.answered_with(404), [""; 0]);
 }
 
 #[test]
@@ -79,5 +80,5 @@ fn a_seller_logs_in_queries_and_logs_out_without_tls_though_the_proxy_hides_its_
     browser.until("document.body?.innerText.includes('123.00') === true");
     browser.value("document.getElementById('logout').requestSubmit()");
     browser.until(&at_login);
-    assert!(!browser.complaints.concat().contains("403"), "{:?}", browser.complaints);
+    assert_eq!(browser.answered_with(403), [""; 0]);
 }

@@ -296,6 +296,7 @@ fn check(config: &mut Config) -> Result<Catalog, Mistake> {
     config.view_tables.clone_from(&planned.tables);
     let mut catalog = catalog_of(config, &config.definitions().tables, &config.metrics)?;
     views::add(&config.views, planned, &mut catalog)?;
+    views::check_zones(&config.metrics, &catalog)?;
     dashboards::add(&mut catalog)?;
     http::check_bound_tokens(&config.http, &catalog)?;
     alerts::check(config, &catalog)?;

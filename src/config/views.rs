@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::maintained_view::{self, MaintainedView};
+use holdfast_model::metric::MetricConfig;
 use holdfast_model::schema::{Table, TableConfig};
 use holdfast_model::view::View;
 use holdfast_query::maintained::view_table::{self, ViewTablePlan};
+use holdfast_query::measures::view_times::has_cluster_time;
 use holdfast_query::relational::view_schema;
 
 use super::error::{PathStep, path};
@@ -95,6 +97,22 @@ pub fn plan(
     Ok(planned)
 }
 
+/// `zone_by` would move a month's start in the cluster's zone to the month before. `catalog`: has the views.
+pub fn check_zones(metrics: &[MetricConfig], catalog: &Catalog) -> Result<(), Mistake> {
+    let is_moved = |metric: &MetricConfig| {
+        metric.zone_by.is_some() && catalog.table(&metric.table).is_some_and(|table| has_cluster_time(table, catalog))
+    };
+    let Some(index) = metrics.iter().position(is_moved) else { return Ok(()) };
+    let mut place = path(["metric"]);
+    place.0.extend([PathStep::Index(index), PathStep::Key("zone_by".into())]);
+    let reason = format!(
+        "view '{}' computes its time in the cluster's zone, so no other zone applies. Select a table's time unchanged, \
+         or leave out zone_by",
+        metrics[index].table
+    );
+    Err(Mistake::new(place, reason))
+}
+
 /// `catalog`: has the planned tables.
 pub fn add(views: &[View], planned: PlannedViews, catalog: &mut Catalog) -> Result<(), Mistake> {
     for PlannedView { view, inputs, planned_with } in planned.views {
@@ -115,4 +133,65 @@ pub fn add(views: &[View], planned: PlannedViews, catalog: &mut Catalog) -> Resu
         return Err(mistake(views, views.iter().position(has_it).unwrap_or(index), "sql", &error.to_string()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_query::measures::source::{MeasureSource, SourceClocks};
+
+    use crate::{ConfigFile, Layers, Loaded};
+
+    const TABLE: &str = "[[table]]\nname = 'sales'\nkey = ['id']\npartition_by = 'seller'\ntime = 'at'\n\
+        columns = { id = 'int', seller = 'int', at = 'timestamp', paid = 'timestamp', due = 'date', zone = 'text' }\n";
+    /// Each selects `t`, after the seller and its zone.
+    const ZONE_FREE: [&str; 6] = [
+        "at as t from sales",
+        "coalesce(paid, at) as t from sales",
+        "case when id > 1 then greatest(paid, at) end as t from sales",
+        "from_unixtime(id) as t from sales",
+        "min(at) over (partition by seller) as t from sales",
+        "at as t from sales union all select seller, zone, paid from sales",
+    ];
+    const CLUSTERS: [&str; 5] = [
+        "date_trunc('month', at) as t from sales",
+        "date(at) as t from sales",
+        "coalesce(paid, due) as t from sales",
+        "max(at + interval '1 day') as t from sales group by 1, 2",
+        "at as t from sales union all select seller, zone, date_trunc('day', paid) from sales",
+    ];
+
+    fn load(selected: &str, more: &str) -> Result<Loaded, String> {
+        let text = format!(
+            "{TABLE}[[view]]\nname = 'kept'\nmaintained = true\nowner = 'seller'\ntime = 't'\n\
+             sql = \"select seller, zone, {selected}\"\n{more}"
+        );
+        Loaded::new(Layers::new(Some(ConfigFile { file: "a.toml".into(), text }), [])).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn a_time_that_a_view_has_changed_keeps_the_clusters_days_also_in_a_view_over_it() {
+        for (all, clocks) in [(&ZONE_FREE[..], SourceClocks::Instants), (&CLUSTERS[..], SourceClocks::Cluster)] {
+            for selected in all {
+                let above = "[[view]]\nname = 'above'\nowner = 'seller'\nsql = 'select seller, t from kept'";
+                let loaded = load(selected, above).expect(selected);
+                for name in ["kept", "above"] {
+                    let source = MeasureSource::named(name, None, &loaded.catalog).expect(name);
+                    assert_eq!(source.clocks, clocks, "{name}: {selected}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn zone_by_is_refused_only_over_a_time_that_a_view_has_changed() {
+        let metric =
+            "[[metric]]\nname = 'm'\ntable = 'kept'\nzone_by = 'zone'\nselect = ['count(*) as n']\nwindows = ['day']";
+        for selected in ZONE_FREE {
+            load(selected, metric).expect(selected);
+        }
+        for selected in CLUSTERS {
+            let error = load(selected, metric).expect_err(selected);
+            assert!(error.contains("leave out zone_by"), "{selected}: {error}");
+        }
+    }
 }

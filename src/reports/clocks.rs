@@ -5,23 +5,20 @@
 use holdfast_model::catalog::Catalog;
 use holdfast_model::zone::Tz;
 
-use holdfast_query::measures::source::{MeasureSource, SourceClocks};
-
-fn has(sources: &[&MeasureSource], clocks: SourceClocks) -> bool {
-    sources.iter().any(|source| source.clocks == clocks)
-}
+use holdfast_query::measures::source::SourceClocks;
 
 /// `None`: it has the cluster's clocks.
 pub fn other_than_clusters(zone: Option<Tz>, catalog: &Catalog) -> Option<Tz> {
     zone.filter(|zone| !zone.calendar().rules().differences(catalog.calendar().rules()).is_empty())
 }
 
-/// Has one number from these sources days of another calendar? `zone`: the merchant's, if that is known and applies.
-pub fn differ(sources: &[&MeasureSource], zone: Option<Tz>, catalog: &Catalog) -> bool {
-    let has_clusters_days = has(sources, SourceClocks::Cluster);
+/// Has one number from times with these clocks days of another calendar? `zone`: the merchant's, if that is known and applies.
+pub fn differ(clocks: &[SourceClocks], zone: Option<Tz>, catalog: &Catalog) -> bool {
+    let has = |it| clocks.contains(&it);
+    let has_clusters_days = has(SourceClocks::Cluster);
     match zone {
         Some(_) => has_clusters_days && other_than_clusters(zone, catalog).is_some(),
-        None if has(sources, SourceClocks::InstantsOfOwn) => true,
-        None => has(sources, SourceClocks::Own) && (has_clusters_days || has(sources, SourceClocks::Instants)),
+        None if has(SourceClocks::InstantsOfOwn) => true,
+        None => has(SourceClocks::Own) && (has_clusters_days || has(SourceClocks::Instants)),
     }
 }

@@ -143,7 +143,7 @@ impl ReportRun<'_> {
         kind.measures_and_goal().for_each(|measure| self.judge(measure, &mut quality));
         match &kind {
             TileKind::Rows { source, columns, .. } => self.judge_rows(source, columns, &mut quality),
-            _ => self.judge_clocks(&kind.sources(), &mut quality),
+            _ => self.judge_clocks(&kind.clocks(), &mut quality),
         }
         tile.quality = quality;
         Ok(())

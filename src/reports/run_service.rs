@@ -12,7 +12,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::work_limit::WorkStep;
 use holdfast_query::QueryError;
 use holdfast_query::admission::ClientId;
-use holdfast_query::measures::source::MeasureSource;
+use holdfast_query::measures::source::{MeasureSource, SourceClocks};
 use holdfast_query::measures::{Measure, Measures};
 use holdfast_query::quality::Quality;
 use holdfast_query::read::document_reads_service::DocumentReads;
@@ -103,20 +103,20 @@ impl<'a> ReportRun<'a> {
 
     /// Adds the doubts that follow from the definitions, whatever the rows are.
     pub fn judge(&self, measure: &Measure, quality: &mut TileQuality) {
-        self.judge_clocks(&Vec::from_iter(measure.sources().into_iter().map(|it| &**it)), quality);
+        self.judge_clocks(&Vec::from_iter(measure.sources().into_iter().map(|it| it.clocks)), quality);
         if measure.is_ambiguous() {
             quality.add(DoubtKind::Ambiguous, ALL_TIME);
         }
     }
 
-    pub fn judge_clocks(&self, sources: &[&MeasureSource], quality: &mut TileQuality) {
-        if clocks::differ(sources, self.caller.timezone, self.catalog) {
+    pub fn judge_clocks(&self, clocks: &[SourceClocks], quality: &mut TileQuality) {
+        if clocks::differ(clocks, self.caller.timezone, self.catalog) {
             quality.add(DoubtKind::Clocks, ALL_TIME);
         }
     }
 
     pub fn judge_rows(&self, source: &MeasureSource, columns: &[String], quality: &mut TileQuality) {
-        self.judge_clocks(&[source], quality);
+        self.judge_clocks(&[source.clocks], quality);
         if source.misread_rows(columns, self.catalog).is_some() {
             quality.add(DoubtKind::Ambiguous, ALL_TIME);
         }

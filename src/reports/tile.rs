@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_model::label::Label;
 use holdfast_query::measures::Measure;
 use holdfast_query::measures::conversion::ExchangeRates;
-use holdfast_query::measures::source::{Dimension, MeasureSource};
+use holdfast_query::measures::source::{Dimension, MeasureSource, SourceClocks};
 
 use crate::filter::{ColumnFilter, are_alike};
 use crate::ordering::{OrderNames, OrderTerm};
@@ -175,6 +175,12 @@ impl TileKind {
             Self::Rows { source, .. } => vec![source],
             _ => self.measures_and_goal().flat_map(Measure::sources).map(|source| &**source).collect(),
         }
+    }
+
+    /// Of all times that it cuts into days. A stored first month is the cluster's, whatever its source's time is.
+    pub fn clocks(&self) -> Vec<SourceClocks> {
+        let first_months = matches!(self, Self::Cohorts { first_month: Some(_), .. }).then_some(SourceClocks::Cluster);
+        self.sources().into_iter().map(|source| source.clocks).chain(first_months).collect()
     }
 
     pub fn by(&self) -> Option<&str> {

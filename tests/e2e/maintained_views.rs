@@ -154,12 +154,21 @@ group_by = ["cohort"]
 select = ["count(*) as buyers"]
 windows = ["day"]
 
+[[view]]
+name = "buyer_orders"
+maintained = true
+owner = "shop"
+time = "at"
+sql = """
+select shop, at, amount as buyer, date_trunc('month', min(at) over (partition by shop, amount)) as cohort from orders"""
+
 [measure]
+active = { from = "buyer_orders", value = "count(distinct buyer)" }
 buyers = { from = "orders", value = "count(distinct amount)" }
 
 [[dashboard]]
 name = "both"
-tiles = [{ cohorts = "buyers" }, { cohorts = "retention.buyers", by = "cohort" }]
+tiles = [{ cohorts = "buyers" }, { cohorts = "retention.buyers", by = "cohort" }, { cohorts = "active", by = "cohort" }]
 "#;
 
 #[test]
@@ -169,12 +178,14 @@ fn maintained_cohorts_equal_those_from_all_rows_also_after_first_orders_are_dele
     for change in ["update shop.orders set amount = crc32(id) % 40", "delete from shop.orders where id > 600"] {
         shop.database.sql(change);
         shop.server.client.settled_number("select sum(buyers) from retention_day");
+        shop.server.client.settled_number("select count(*) from buyer_orders");
         shop.assert_equal();
         let tiles = shop.get("/api/v1/dashboards/both?key=3")["tiles"].clone();
         assert!(tiles[1]["quality"]["exact"] == true && tiles[1]["cohorts"] != earlier, "{tiles}");
         assert_eq!(tiles[0]["cohorts"], tiles[1]["cohorts"]);
+        assert_eq!(tiles[0]["cohorts"], tiles[2]["cohorts"]);
         earlier = tiles[1]["cohorts"].clone();
     }
     let tiles = shop.get("/api/v1/dashboards/both?key=3&timezone=Asia/Tokyo")["tiles"].clone();
-    assert!(tiles[0]["quality"]["exact"] == true && tiles[1]["quality"]["exact"] == false, "{tiles}");
+    assert_eq!([0, 1, 2].map(|at| tiles[at]["quality"]["exact"] == true), [true, false, false], "{tiles}");
 }

@@ -40,6 +40,7 @@ mod value_rows;
 mod view_columns;
 mod view_currencies;
 mod view_rows;
+pub mod view_times;
 
 use std::sync::Arc;
 

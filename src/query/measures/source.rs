@@ -21,6 +21,7 @@ use super::column_kinds::{
 use super::metric_texts;
 use super::own_rates::{OwnConversion, operands};
 use super::value_rows::{ValueRole, ValueRows};
+use super::view_times::{has_cluster_time, is_zone_free};
 use crate::relational::view_plan;
 use crate::sql::amounts::MINOR_UNIT;
 use crate::sql::builder::{SqlExpr, call, column, text};
@@ -54,8 +55,8 @@ pub struct MeasureSource {
     /// The column that says how many rows each of a metric's stands for.
     pub row_count: Option<String>,
     pub clocks: SourceClocks,
-    /// A maintained view has computed its time, so not even its hours are instants.
-    pub has_computed_time: bool,
+    /// A maintained view has computed its time by the cluster's calendar, so not even its hours are instants.
+    has_cluster_time: bool,
 }
 
 /// Whose days a source's time gives.
@@ -166,7 +167,7 @@ impl MeasureSource {
                 .find(|it| it.argument.is_none() && it.filter.is_none())
                 .map(|it| it.name.to_string()),
             clocks: if metric.zone_by.is_some() { SourceClocks::Own } else { SourceClocks::Cluster },
-            has_computed_time: Self::is_time_computed(rows, catalog),
+            has_cluster_time: has_cluster_time(rows, catalog),
             schema,
         }
     }
@@ -191,16 +192,9 @@ impl MeasureSource {
         let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
         let time = table.has_time().then_some(0);
         let source = Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog);
-        let has_computed_time = Self::is_time_computed(table, catalog);
-        let clocks = if has_computed_time { SourceClocks::Cluster } else { source.clocks };
-        Ok(Self { risks: risks_in(rows, catalog), clocks, has_computed_time, ..source })
-    }
-
-    fn is_time_computed(table: &Table, catalog: &Catalog) -> bool {
-        catalog.maintained_view(&table.name).is_some_and(|kept| {
-            let plain = Self::of_view(&kept.view, Some(&table.columns[table.time].name), &kept.planned_with);
-            plain.ok().is_none_or(|plain| plain.clocks == SourceClocks::Cluster)
-        })
+        let has_cluster_time = has_cluster_time(table, catalog);
+        let clocks = if has_cluster_time { SourceClocks::Cluster } else { source.clocks };
+        Ok(Self { risks: risks_in(rows, catalog), clocks, has_cluster_time, ..source })
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -231,7 +225,7 @@ impl MeasureSource {
             guessed[place] = ColumnKind::MinorAmount;
         }
         source.guessed_columns = Some(guessed).filter(|guessed| *guessed != source.columns);
-        if time.is_some_and(|time| origins[time].as_ref().is_none_or(|(table, _)| !table.is_of_rows())) {
+        if time.is_some_and(|time| !is_zone_free(&plan, time, catalog)) {
             source.clocks = SourceClocks::Cluster;
         }
         for table in plan.scans().map(|scan| &scan.table) {
@@ -240,6 +234,7 @@ impl MeasureSource {
                 source.currency = SourceCurrency::Lost;
             }
             source.tables[0].0 = source.tables[0].0.max(table.window);
+            source.has_cluster_time |= !table.is_of_rows() && has_cluster_time(&table.metric.table, catalog);
             if table.metric.zone_by.is_some() {
                 source.clocks = SourceClocks::Own;
             }
@@ -275,7 +270,7 @@ impl MeasureSource {
             rows_of: None,
             row_count: None,
             clocks: if is_by_day || time.is_none() { SourceClocks::Dates } else { SourceClocks::Instants },
-            has_computed_time: false,
+            has_cluster_time: false,
             time,
             schema,
         }
@@ -400,7 +395,7 @@ impl MeasureSource {
     /// A metric without its longer windows, so that the days of any zone with the same hours can be made of it.
     pub fn by_its_hours(&self) -> Option<Self> {
         let tables: Vec<_> = self.tables.iter().filter(|(window, _)| *window <= WindowKind::Hour).cloned().collect();
-        (self.is_metric && !self.has_computed_time && !tables.is_empty()).then(|| Self {
+        (self.is_metric && !self.has_cluster_time && !tables.is_empty()).then(|| Self {
             tables,
             clocks: SourceClocks::Instants,
             ..self.clone()

@@ -56,6 +56,11 @@ OF_BOTH = [
         f"""select p."sellerId", date(o."Paid at"), sum(cents) as revenue {JOINED} group by 1, 2 having count(*) > 1""",
         ["HAVING"],
     ),
+    Report(
+        f"""select p."sellerId", date(o."Paid at"), sum(cents) - sum(case when quantity = 3 then cents end) as revenue
+        {JOINED} group by 1, 2""",
+        ["GROUP BY"],
+    ),
 ]
 OF_POSTGRES = Report(
     f"""select (p.details -> 'maker' ->> 'id')::int4 as seller, date_trunc('day', o."Paid at")::date as day,

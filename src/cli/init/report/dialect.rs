@@ -21,6 +21,8 @@ use super::{OwnNames, Report};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
+/// PostgreSQL's functions that take a `char(n)` as it is. All others get it without its padding.
+const SEE_PADDING: [&str; 4] = ["concat", "concat_ws", "format", "octet_length"];
 
 struct Rewriter<'a> {
     scope: &'a ReportScope<'a>,
@@ -147,21 +149,30 @@ impl Rewriter<'_> {
         name.parse::<Collation>().inspect_err(unknown).ok()
     }
 
-    /// PostgreSQL's `like` sees the padding of a `char(n)`, and its `=` ignores a constant's.
+    /// PostgreSQL's patterns and `concat` see the padding of a `char(n)`, and its `=` ignores a constant's.
     fn compared_with_padding<'e>(&self, expr: &'e Expr) -> Option<&'e Expr> {
-        let is_padded = |side: &Expr| {
-            matches!(side, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
-                && self.scope.column(side).is_some_and(|found| found.column.is_padded)
+        use BinaryOperator::{
+            PGLikeMatch, PGNotLikeMatch, PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch,
         };
+        let is_padded = |side: &Expr| self.scope.columns(side).iter().any(|found| found.column.is_padded);
         let ends_with_space = |side: &Expr| as_text(side).is_some_and(|text| text.ends_with(' '));
         let is_prefix =
             |pattern: &Expr| as_text(pattern).is_some_and(|it| it.ends_with('%') && !it.contains(['_', ' ']));
         let column: &Expr = match expr {
             Expr::Like { expr, pattern, .. } | Expr::ILike { expr, pattern, .. } if !is_prefix(pattern) => expr,
+            Expr::SimilarTo { expr, .. } => expr,
+            Expr::BinaryOp {
+                left,
+                op: PGLikeMatch | PGNotLikeMatch | PGRegexMatch | PGRegexIMatch | PGRegexNotMatch | PGRegexNotIMatch,
+                ..
+            } => left,
             Expr::InList { expr, list, .. } if list.iter().any(ends_with_space) => expr,
             Expr::BinaryOp { left, right, .. } if ends_with_space(right) => left,
             Expr::BinaryOp { left, right, .. } if ends_with_space(left) => right,
-            _ => return None,
+            _ => {
+                let call = as_call(expr).filter(|call| SEE_PADDING.contains(&call.name.as_str()))?;
+                call.arguments.into_iter().find(|argument| is_padded(argument))?
+            }
         };
         is_padded(column).then_some(column)
     }

@@ -1,6 +1,7 @@
 //! Takes a value of a grouped report apart: into aggregates, which a metric keeps, and the arithmetic after them. Pure.
 //!
-//! Invariant: the formula gives the report's value for any group, apart from rounding below a cent.
+//! Invariant: the formula gives the report's value for any group, apart from rounding below a cent. Where a sum
+//! is null it takes zero; `nulls` tells where that matters.
 
 use sqlparser::ast::{
     BinaryOperator, DataType, DuplicateTreatment, ExactNumberInfo, Expr, FunctionArguments, UnaryOperator,

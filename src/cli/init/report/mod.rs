@@ -12,6 +12,7 @@ pub mod definitions;
 mod dialect;
 mod formula;
 mod kinds;
+mod nulls;
 pub mod shape;
 mod syntax;
 #[cfg(test)]

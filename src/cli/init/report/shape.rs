@@ -6,6 +6,7 @@ use sqlparser::ast::{Cte, DataType, Expr, GroupByExpr, Ident, Query, SelectItem,
 
 use super::formula::{ValueFormula, adds_up, has_aggregate};
 use super::kinds::{ReportScope, ValueKind};
+use super::nulls::RequiredTables;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select};
 use super::{ReadTable, Report, dialect};
 use crate::ingest_file::listed;
@@ -331,6 +332,20 @@ impl<'a> ReportShape<'a> {
             && !self.columns.iter().any(has_window)
     }
 
+    /// One for each of these values that is null on a day on which a measure would have a number.
+    fn null_remarks(&self, values: &[usize]) -> Vec<String> {
+        let tables = RequiredTables::new(&self.query, self.scope.tables);
+        let remark = |column: &ReportColumn| {
+            let part = tables.added_null(&column.expr)?;
+            Some(format!(
+                "on a day on which {part} is null, '{}' is null in the database, and counts nothing here. \
+                 To count such days, write coalesce({part}, 0)",
+                column.written
+            ))
+        };
+        values.iter().filter_map(|at| remark(&self.columns[*at])).collect()
+    }
+
     fn take_values(&mut self, columns: Vec<usize>, is_grouped: bool) -> Result<(), String> {
         let amount = &self.columns[columns[0]];
         let is_summed = |expr: &Expr| {
@@ -345,9 +360,10 @@ impl<'a> ReportShape<'a> {
         let value = |column: &usize| {
             Some(ReportValue { column: *column, formula: ValueFormula::of(&self.columns[*column].expr)? })
         };
-        if let Some(values) =
-            columns.iter().map(value).collect::<Option<_>>().filter(|_| is_grouped && self.can_ungroup())
-        {
+        let null_remarks = self.null_remarks(&columns);
+        let can_ungroup = is_grouped && null_remarks.is_empty() && self.can_ungroup();
+        self.remarks.extend(null_remarks);
+        if let Some(values) = columns.iter().map(value).collect::<Option<_>>().filter(|_| can_ungroup) {
             (self.form, self.values) = (RowsForm::Ungrouped, values);
             return Ok(());
         }

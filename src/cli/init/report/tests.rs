@@ -11,7 +11,8 @@ use crate::init::proposal::ColumnChoices;
 const TABLES: [(&str, &str); 2] = [
     (
         "orders",
-        "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5)",
+        "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
+         refunded:decimal(9,2)",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
 ];
@@ -26,7 +27,7 @@ fn read_table(name: &str) -> ReadTable {
                 charset: Some("utf8mb4".into()),
                 rules: None,
             },
-            false,
+            name == "refunded",
         )
     };
     let columns: Vec<_> = TABLES.iter().find(|table| table.0 == name).unwrap().1.split(' ').map(column).collect();
@@ -121,11 +122,41 @@ fn a_report_that_gives_no_dashboard_is_refused_with_the_way_out() {
         ("select seller_id, date(paid_at), sum(total) - 5 from orders group by 1, 2", "added up over days"),
         ("select seller_id, paid_at, total from orders where code like 'ab'", "padding of code"),
         ("select seller_id, paid_at, total from orders where code = 'ab '", "cast it to text"),
+        ("select seller_id, paid_at, total from orders where code ~ 'ab$'", "padding of code"),
+        ("select seller_id, paid_at, total from orders where concat(code, id) = 'ab1'", "padding of code"),
         ("select seller_id, paid_at, total from orders limit 10", "leave its limit out"),
         ("select seller_id, paid_at, total from orders where paid_at > now()", "the present time"),
         ("select seller_id, paid_at, total from orders where photo is null", "orders.photo cannot be captured"),
     ] {
         assert_has(sql, &["error: ", way_out]);
+    }
+}
+
+#[test]
+fn a_difference_of_sums_is_computed_for_each_day_if_one_of_them_may_be_null() {
+    let of = |amount: &str, join: &str| {
+        format!("select seller_id, date(paid_at), {amount} from orders o {join} items i on i.id = o.id group by 1, 2")
+    };
+    for (amount, join, part) in [
+        ("sum(total) - sum(refunded)", "join", "sum(refunded)"),
+        ("round(sum(total) - 2 * sum(total - refunded), 2)", "join", "sum(total - refunded)"),
+        ("sum(total) + sum(i.cents)", "left join", "sum(i.cents)"),
+        ("sum(total) + sum(i.cents)", "right join", "sum(total)"),
+        ("sum(total) - sum(total) filter (where o.id > 5)", "join", "sum(total) FILTER"),
+        ("sum(total) - sum(case when o.id > 5 then total end)", "join", "sum(CASE"),
+        ("sum(total) - nullif(sum(o.cents), 0)", "join", "nullif("),
+    ] {
+        assert_has(&of(amount, join), &["the view keeps the query's groups", &format!("write coalesce({part}")]);
+    }
+    for amount in [
+        "sum(total) - sum(o.cents)",
+        "sum(total - refunded)",
+        "sum(total) - coalesce(sum(refunded), 0)",
+        "sum(total) - sum(coalesce(refunded, i.cents, 0))",
+        "sum(total) - sum(case when o.id > 5 then total else 0 end)",
+        "sum(total), sum(refunded) / nullif(count(*), 0)",
+    ] {
+        assert_has(&of(amount, "left join"), &["[measure.revenue]", "!the view keeps", "!write coalesce"]);
     }
 }
 

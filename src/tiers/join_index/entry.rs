@@ -118,12 +118,6 @@ impl EntryList {
         (0..self.len()).map(|at| self.get(at))
     }
 
-    /// The list must be sorted.
-    pub fn in_slot(&self, slot: FamilySlot) -> impl Iterator<Item = JoinEntry<'_>> {
-        let first = self.heads.partition_point(|head| head.slot < slot);
-        (first..self.len()).map(|at| self.get(at)).take_while(move |entry| entry.slot == slot)
-    }
-
     pub fn len(&self) -> usize {
         self.heads.len()
     }

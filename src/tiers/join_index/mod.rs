@@ -40,7 +40,7 @@ pub struct RunSizes {
 }
 
 impl RunSizes {
-    pub const USUAL: Self = Self { block_bytes: 8 << 10, file_bytes: 8 << 20, small_bytes: 256 << 10, most_runs: 200 };
+    pub const USUAL: Self = Self { block_bytes: 4 << 10, file_bytes: 8 << 20, small_bytes: 256 << 10, most_runs: 200 };
     /// So that few entries make many blocks, files and merges.
     pub const FOR_TESTS: Self = Self { block_bytes: 200, file_bytes: 1_000, small_bytes: 500, most_runs: 12 };
 }

@@ -7,14 +7,13 @@
 
 use std::ops::Range;
 
-use anyhow::{Context, Result};
-use bytes::Buf;
+use anyhow::{Context, Result, ensure};
 use holdfast_model::codec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::RunSizes;
-use super::entry::{EntryList, FamilySlot, JoinEntry};
+use super::entry::{FamilySlot, JoinEntry};
 use crate::archive::key_filter::KeyFilter;
 
 const WHAT: &str = "a file of a join's index";
@@ -62,18 +61,57 @@ impl JoinFooter {
     }
 }
 
-pub fn decode_block(bytes: &[u8], entries: &mut EntryList) -> Result<()> {
-    let block = lz4_flex::decompress_size_prepended(codec::unseal(WHAT, bytes)?).ok().context(WHAT)?;
-    let mut rest = &block[..];
-    entries.clear();
-    while !rest.is_empty() {
-        let (slot, weight, length) =
-            (FamilySlot(rest.try_get_u128_le()?), rest.try_get_i32_le()?, rest.try_get_u32_le()?);
-        let row;
-        (row, rest) = rest.split_at_checked(length as usize).context(WHAT)?;
-        entries.push(JoinEntry { slot, row, weight });
+/// One block, decompressed. Its entries are read where they are, since a lookup needs few of them.
+#[derive(Default)]
+pub struct JoinBlock {
+    bytes: Vec<u8>,
+    /// Of each entry.
+    starts: Vec<u32>,
+}
+
+impl JoinBlock {
+    /// In place of its last one, whose memory it keeps.
+    pub fn decode(&mut self, sealed: &[u8]) -> Result<()> {
+        self.starts.clear();
+        let (size, packed) = lz4_flex::block::uncompressed_size(codec::unseal(WHAT, sealed)?).ok().context(WHAT)?;
+        self.bytes.resize(size, 0);
+        self.bytes.shrink_to(2 * size);
+        ensure!(lz4_flex::block::decompress_into(packed, &mut self.bytes).is_ok_and(|written| written == size), WHAT);
+        let mut rest = &self.bytes[..];
+        while !rest.is_empty() {
+            let start = size - rest.len();
+            (_, rest) = split_entry(rest).context(WHAT)?;
+            self.starts.push(start as u32);
+        }
+        Ok(())
     }
-    Ok(())
+
+    pub fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    pub fn get(&self, at: usize) -> JoinEntry<'_> {
+        self.entry_at(self.starts[at])
+    }
+
+    pub fn in_slot(&self, slot: FamilySlot) -> impl Iterator<Item = JoinEntry<'_>> {
+        let first = self.starts.partition_point(|start| self.entry_at(*start).slot < slot);
+        (first..self.len()).map(|at| self.get(at)).take_while(move |entry| entry.slot == slot)
+    }
+
+    fn entry_at(&self, start: u32) -> JoinEntry<'_> {
+        split_entry(&self.bytes[start as usize..]).expect("it was read when the block was decoded").0
+    }
+}
+
+/// The first entry, and the bytes after it.
+#[inline]
+fn split_entry(bytes: &[u8]) -> Option<(JoinEntry<'_>, &[u8])> {
+    let (slot, rest) = bytes.split_first_chunk()?;
+    let (weight, rest) = rest.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let (row, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    Some((JoinEntry { slot: FamilySlot(u128::from_le_bytes(*slot)), row, weight: i32::from_le_bytes(*weight) }, rest))
 }
 
 /// Takes entries in their order.

@@ -16,7 +16,7 @@ use holdfast_runtime::byte_budget::ByteReservation;
 
 use super::entry::{EntryList, FamilySlot, JoinEntry};
 use super::folder_service::{RunLease, SourceJoinFiles};
-use super::run_file::{JoinFileEncoder, JoinFooter, decode_block};
+use super::run_file::{JoinBlock, JoinFileEncoder, JoinFooter};
 use super::{NamedRun, RunSizes};
 
 pub struct JoinRun {
@@ -107,12 +107,12 @@ pub struct JoinRunReader {
     file: Option<(usize, File)>,
     /// The numbers of the file and the block that `entries` are of.
     block: Option<(usize, usize)>,
-    entries: EntryList,
+    entries: JoinBlock,
 }
 
 impl JoinRunReader {
     pub fn new(run: Arc<JoinRun>) -> Self {
-        Self { run, file: None, block: None, entries: EntryList::default() }
+        Self { run, file: None, block: None, entries: JoinBlock::default() }
     }
 
     fn load(&mut self, number: usize, block: usize) -> Result<()> {
@@ -132,7 +132,7 @@ impl JoinRunReader {
         let place = self.run.files[number].0.place(block);
         let mut bytes = vec![0; place.len()];
         self.file.insert((number, file)).1.read_exact_at(&mut bytes, place.start as u64)?;
-        decode_block(&bytes, &mut self.entries)
+        self.entries.decode(&bytes)
     }
 
     /// `false`: it has stopped at `most_bytes`.

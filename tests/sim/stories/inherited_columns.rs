@@ -108,7 +108,9 @@ impl Index {
 
 impl JoinEntries for Index {
     fn add(&mut self, entry: JoinEntry<'_>) {
-        if !self.drops_orphans || !entry.slot.has_children() || self.sorted().in_slot(entry.slot.parents()).count() > 0
+        if !self.drops_orphans
+            || !entry.slot.has_children()
+            || self.sorted().iter().any(|it| it.slot == entry.slot.parents())
         {
             self.entries.add(entry);
         }
@@ -292,7 +294,8 @@ impl Story {
     fn has_erased_values(&self, index: &Index) -> bool {
         let all = index.sorted();
         let erased = all.iter().filter(|entry| self.erased.covers(*entry));
-        erased.flat_map(|parent| all.in_slot(parent.slot.children()).chain([parent])).any(|it| !it.values().is_empty())
+        let children = |slot| all.iter().filter(move |it| it.slot == slot);
+        erased.flat_map(|parent| children(parent.slot.children()).chain([parent])).any(|it| !it.values().is_empty())
     }
 }
 

@@ -67,6 +67,8 @@ pub struct PlanningInput<'a> {
     pub limit: &'a dyn WorkLimit,
     /// The text is a view's.
     pub is_of_view: bool,
+    /// Its result is stored and computed with further, so its quotients are not rounded to what is shown.
+    pub keeps_digits: bool,
     /// holdfast has built the query, so it may join the exchange rates.
     pub is_built: bool,
     pub width: QuotientWidth,
@@ -81,6 +83,7 @@ impl<'a> PlanningInput<'a> {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: true,
+            keeps_digits: false,
             is_built: false,
             width: QuotientWidth::default(),
         }
@@ -295,7 +298,7 @@ pub fn view_plan(view: &View, catalog: &Catalog) -> Result<RelationalPlan, Query
     let refuse = |message: String| Err(SqlError::at(&view.sql, Span::empty(), message).into());
     let sql = NormalisedSql::of_any(&view.sql, VIEW_LIMITS)?;
     let caller = Caller::local();
-    let input = PlanningInput::of_definition(catalog, &caller);
+    let input = PlanningInput { keeps_digits: view.maintained, ..PlanningInput::of_definition(catalog, &caller) };
     let collation = collation_within(view, catalog.collation());
     let mut plan = RelationalPlan::of_tokens(&view.sql, sql.tokens, None, Vec::new(), &input, collation)?;
     if view.converts.is_some() {

@@ -77,6 +77,7 @@ pub fn with_outline<T>(
         now_us: now_ms * 1_000,
         limit,
         is_of_view: false,
+        keeps_digits: false,
         is_built: false,
         width: plans.width,
     };

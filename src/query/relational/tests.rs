@@ -63,6 +63,7 @@ impl Numbers {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
+            keeps_digits: false,
             is_built: false,
             width: Default::default(),
         };
@@ -152,6 +153,7 @@ fn no_condition_of_a_tenant_meets_the_rows_of_others_in_a_view() {
             now_us: 0,
             limit: &Unlimited,
             is_of_view: false,
+            keeps_digits: false,
             is_built: false,
             width: Default::default(),
         };

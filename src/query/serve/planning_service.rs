@@ -152,6 +152,7 @@ pub async fn columns_of(
             now_us: now_ms * 1_000,
             limit,
             is_of_view: false,
+            keeps_digits: false,
             is_built: false,
             width: plans.width,
         };

@@ -106,6 +106,7 @@ impl QueryThread {
             now_us: self.now_ms.saturating_mul(1_000),
             limit: &**limit,
             is_of_view: false,
+            keeps_digits: false,
             is_built: self.built.is_some(),
             width: self.width,
         };

@@ -157,6 +157,7 @@ fn relational_notes(catalog: &Arc<Catalog>, sql: &str) -> Vec<AnswerNote> {
         now_us: 0,
         limit: &Unlimited,
         is_of_view: false,
+        keeps_digits: false,
         is_built: false,
         width: Default::default(),
     };

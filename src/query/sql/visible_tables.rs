@@ -104,6 +104,7 @@ fn readable_schema(view: &View, catalog: &Catalog, caller: &Caller) -> Option<Sc
         now_us: 0,
         limit: &Unlimited,
         is_of_view: true,
+        keeps_digits: false,
         is_built: false,
         width: Default::default(),
     };

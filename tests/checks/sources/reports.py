@@ -68,6 +68,12 @@ OF_POSTGRES = Report(
     {JOINED.replace("items", "public.items")} where o.state = any (array['paid', 'Paid'::text]) group by 1, 2""",
     ["json_value", "trunc("],
 )
+# Each quotient that is rounded to six digits would be a third of a cent too small.
+OF_QUOTIENTS = Report(
+    f"""select p."sellerId", date(o."Paid at"), o.currency, sum((3 * cents + 1) / 3.0) * 10000 as revenue
+    {JOINED} group by 1, 2, 3""",
+    ["maintained = true"],
+)
 OF_COLLATIONS = Report(
     """with o as (select id, "Paid at", coalesce(state, 'new') as stage from "order" where left(state, 1) <> 'C')
     select date("Paid at") as day, stage, sum(cents) as revenue, sum(locate('P', stage) > 0) as paid_items
@@ -185,7 +191,7 @@ def main() -> None:
         is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
         with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
             shop = Marketplace(database)
-            for report in [*OF_BOTH, OF_POSTGRES] if is_postgres else [*OF_BOTH, OF_MYSQL, OF_COLLATIONS]:
+            for report in OF_BOTH + ([OF_POSTGRES, OF_QUOTIENTS] if is_postgres else [OF_MYSQL, OF_COLLATIONS]):
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)
     print("all reports equal the database")

@@ -102,8 +102,17 @@ pub fn bind(
 ) -> Planned<(Relation, PlanFacts)> {
     let (scope, facts) = (TextScope { text, collation, ..TextScope::default() }, PlanFacts::default());
     let (views, subqueries) = (Vec::new(), BTreeMap::new());
-    let mut binder =
-        Binder { input, context, params, scope, views, subqueries, copied_parts: 0, keeps_digits: false, facts };
+    let mut binder = Binder {
+        input,
+        context,
+        params,
+        scope,
+        views,
+        subqueries,
+        copied_parts: 0,
+        keeps_digits: input.keeps_digits,
+        facts,
+    };
     Ok((binder.query(query)?, binder.facts))
 }
 

@@ -15,14 +15,15 @@ use sqlparser::ast::{
     Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
 };
 
+use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
 use super::syntax::{as_call, as_column, as_number, as_text, bare, call, cast, in_lines, text};
-use super::{OwnNames, Report};
+use super::{OwnNames, Report, padding};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
-/// PostgreSQL's functions that take a `char(n)` as it is. All others get it without its padding.
-const SEE_PADDING: [&str; 4] = ["concat", "concat_ws", "format", "octet_length"];
+/// MySQL gives a quotient four more digits than its dividend has.
+const MYSQL_QUOTIENT_SCALE: f64 = 10_000.0;
 
 struct Rewriter<'a> {
     scope: &'a ReportScope<'a>,
@@ -75,15 +76,28 @@ impl VisitorMut for Rewriter<'_> {
         }
     }
 
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
+        if self.server != SourceKind::Postgres {
+            if let Expr::BinaryOp { op: BinaryOperator::Divide, right, .. } = &*expr {
+                self.note_rounded_quotient(expr, right);
+            }
+            return ControlFlow::Continue(());
+        }
+        if let Some(padded) = padding::seen_by(expr, self.scope) {
+            return ControlFlow::Break(format!(
+                "{expr} sees the padding of {padded}, which holdfast lacks. Cast it to text, and the database ignores it, too"
+            ));
+        }
+        padding::trim_constants(expr, self.scope);
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
         if let Expr::CompoundIdentifier(parts) = expr {
             parts.drain(..parts.len().saturating_sub(2));
         }
         if self.server != SourceKind::Postgres {
             return self.of_mysql(expr);
-        }
-        if let Some(column) = self.compared_with_padding(expr) {
-            return ControlFlow::Break(format!("the padding of {column} matters in {expr}; cast it to text"));
         }
         if let Some(new) = self.of_postgres(expr) {
             *expr = new;
@@ -149,32 +163,17 @@ impl Rewriter<'_> {
         name.parse::<Collation>().inspect_err(unknown).ok()
     }
 
-    /// PostgreSQL's patterns and `concat` see the padding of a `char(n)`, and its `=` ignores a constant's.
-    fn compared_with_padding<'e>(&self, expr: &'e Expr) -> Option<&'e Expr> {
-        use BinaryOperator::{
-            PGLikeMatch, PGNotLikeMatch, PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch,
-        };
-        let is_padded = |side: &Expr| self.scope.columns(side).iter().any(|found| found.column.is_padded);
-        let ends_with_space = |side: &Expr| as_text(side).is_some_and(|text| text.ends_with(' '));
-        let is_prefix =
-            |pattern: &Expr| as_text(pattern).is_some_and(|it| it.ends_with('%') && !it.contains(['_', ' ']));
-        let column: &Expr = match expr {
-            Expr::Like { expr, pattern, .. } | Expr::ILike { expr, pattern, .. } if !is_prefix(pattern) => expr,
-            Expr::SimilarTo { expr, .. } => expr,
-            Expr::BinaryOp {
-                left,
-                op: PGLikeMatch | PGNotLikeMatch | PGRegexMatch | PGRegexIMatch | PGRegexNotMatch | PGRegexNotIMatch,
-                ..
-            } => left,
-            Expr::InList { expr, list, .. } if list.iter().any(ends_with_space) => expr,
-            Expr::BinaryOp { left, right, .. } if ends_with_space(right) => left,
-            Expr::BinaryOp { left, right, .. } if ends_with_space(left) => right,
-            _ => {
-                let call = as_call(expr).filter(|call| SEE_PADDING.contains(&call.name.as_str()))?;
-                call.arguments.into_iter().find(|argument| is_padded(argument))?
-            }
-        };
-        is_padded(column).then_some(column)
+    /// MySQL's sum of quotients depends on how the server happens to group them.
+    fn note_rounded_quotient(&mut self, quotient: &Expr, divisor: &Expr) {
+        let divides_evenly = as_number(divisor)
+            .and_then(|digits| digits.parse::<f64>().ok())
+            .is_some_and(|divisor| (MYSQL_QUOTIENT_SCALE / divisor).fract() == 0.0);
+        if !divides_evenly && !has_aggregate(quotient) && self.scope.kind(quotient) != Some(ValueKind::Double) {
+            self.remarks.push(format!(
+                "{quotient} keeps 16 digits after the point. The database may round it in each row, and then its sums \
+                 differ; round(…, 4) of it is the same in both"
+            ));
+        }
     }
 
     fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {

@@ -13,6 +13,9 @@ use crate::init::survey::SurveyedColumn;
 
 /// An alias may stand for itself, as in `sum(total) as total`.
 const MOST_ALIASES: usize = 8;
+/// These functions give one of their arguments' values.
+const KEEP_TYPE: [&str; 10] =
+    ["coalesce", "nullif", "greatest", "least", "min", "max", "lag", "lead", "first_value", "last_value"];
 
 /// Numbers stand in the order in which they widen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -185,15 +188,41 @@ impl<'a> ReportScope<'a> {
     }
 
     fn kind_of_name(&self, expr: &Expr, aliases: usize) -> Option<ValueKind> {
-        let ((qualifier, name), columns) = (as_column(expr)?, self.columns(expr));
+        let aliased = self.aliased(expr, aliases);
+        match aliased.is_empty() {
+            true => agreed(self.columns(expr).iter().map(|found| ValueKind::of_column(found.column))),
+            false => agreed(aliased.into_iter().filter(|it| *it != expr).map(|it| self.kind_within(it, aliases - 1))),
+        }
+    }
+
+    /// The selected values that a name may mean. `aliases`: so many more may be followed.
+    fn aliased(&self, expr: &Expr, aliases: usize) -> Vec<&Expr> {
+        let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
         let is_of_table =
             qualifier.is_some_and(|it| self.qualifiers.iter().any(|known| known.0.eq_ignore_ascii_case(&it.value)));
-        let may_be_alias = aliases > 0 && !is_of_table && (qualifier.is_some() || columns.is_empty());
-        let aliased: Vec<_> =
-            self.aliases.iter().filter(|it| may_be_alias && it.0.eq_ignore_ascii_case(&name.value)).collect();
-        match aliased.is_empty() {
-            true => agreed(columns.iter().map(|found| ValueKind::of_column(found.column))),
-            false => agreed(aliased.iter().filter(|it| it.1 != *expr).map(|it| self.kind_within(&it.1, aliases - 1))),
+        let may_be_alias = aliases > 0 && !is_of_table && (qualifier.is_some() || self.columns(expr).is_empty());
+        let meant = self.aliases.iter().filter(|it| may_be_alias && it.0.eq_ignore_ascii_case(&name.value));
+        meant.map(|(_, value)| value).collect()
+    }
+
+    /// May its type be `char(n)`?
+    pub fn is_padded(&self, expr: &Expr) -> bool {
+        self.is_padded_within(expr, MOST_ALIASES)
+    }
+
+    fn is_padded_within(&self, expr: &Expr, aliases: usize) -> bool {
+        let is_padded = |part: &Expr| self.is_padded_within(part, aliases);
+        match bare(expr) {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(expr, aliases)[..] {
+                [] => self.columns(expr).iter().any(|found| found.column.is_padded),
+                aliased => aliased.iter().any(|value| self.is_padded_within(value, aliases - 1)),
+            },
+            Expr::Case { conditions, else_result, .. } => {
+                conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).any(is_padded)
+            }
+            _ => as_call(expr).is_some_and(|call| {
+                KEEP_TYPE.contains(&call.name.as_str()) && call.arguments.into_iter().any(is_padded)
+            }),
         }
     }
 

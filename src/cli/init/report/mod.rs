@@ -13,6 +13,7 @@ mod dialect;
 mod formula;
 mod kinds;
 mod nulls;
+mod padding;
 pub mod shape;
 mod syntax;
 #[cfg(test)]

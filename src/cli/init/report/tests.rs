@@ -35,10 +35,14 @@ fn read_table(name: &str) -> ReadTable {
     ReadTable { name: TableName::new("shop", name), survey, collations: Vec::new(), cascades_from: Vec::new() }
 }
 
-/// The definitions and the remarks on PostgreSQL's report, or the error.
 fn defined(sql: &str) -> String {
+    defined_for(SourceKind::Postgres, sql)
+}
+
+/// The definitions and the remarks, or the error.
+fn defined_for(server: SourceKind, sql: &str) -> String {
     let define = || {
-        let report = Report::parse(sql, SourceKind::Postgres)?;
+        let report = Report::parse(sql, server)?;
         let tables: Vec<_> = report.tables().iter().map(|named| read_table(&named.table)).collect();
         let shape = ReportShape::new(&report, &tables, &ColumnChoices::default())?;
         let check = |definitions: &ReportDefinitions<'_>| {
@@ -121,7 +125,8 @@ fn a_report_that_gives_no_dashboard_is_refused_with_the_way_out() {
         ),
         ("select seller_id, date(paid_at), sum(total) - 5 from orders group by 1, 2", "added up over days"),
         ("select seller_id, paid_at, total from orders where code like 'ab'", "padding of code"),
-        ("select seller_id, paid_at, total from orders where code = 'ab '", "cast it to text"),
+        ("select seller_id, paid_at, total from orders where coalesce(code, 'x') like '%b'", "Cast it to text"),
+        ("select seller_id, paid_at, total from (select *, code as c from orders) o where c like '%b'", "padding of c"),
         ("select seller_id, paid_at, total from orders where code ~ 'ab$'", "padding of code"),
         ("select seller_id, paid_at, total from orders where concat(code, id) = 'ab1'", "padding of code"),
         ("select seller_id, paid_at, total from orders limit 10", "leave its limit out"),
@@ -158,6 +163,35 @@ fn a_difference_of_sums_is_computed_for_each_day_if_one_of_them_may_be_null() {
     ] {
         assert_has(&of(amount, "left join"), &["[measure.revenue]", "!the view keeps", "!write coalesce"]);
     }
+}
+
+#[test]
+fn a_constant_loses_its_trailing_spaces_only_beside_a_padded_text() {
+    let of = |condition: &str| format!("select seller_id, paid_at, total from orders where {condition}");
+    for condition in [
+        "code = 'ab '",
+        "code is distinct from 'ab '::bpchar",
+        "code = any (array['ab ', 'c'])",
+        "coalesce(code, 'x') in ('ab  ', 'c')",
+        "nullif(code, 'ab ') is null",
+        "case code when 'ab ' then true end",
+    ] {
+        assert_has(&of(condition), &["'ab'", "!'ab ", "!error"]);
+    }
+    for condition in ["status = 'ab '", "code::text = 'ab '", "code = 'ab '::text", "code || 'ab ' = 'x'"] {
+        assert_has(&of(condition), &["'ab '", "!error"]);
+    }
+}
+
+#[test]
+fn a_quotient_that_mysql_may_round_in_each_row_is_named() {
+    let is_named = |amount: &str| {
+        let sql = format!("select seller_id, date(paid_at), {amount} from orders group by 1, 2");
+        let text = defined_for(SourceKind::Mysql, &sql);
+        assert!(text.contains("[measure.revenue]"), "{text}");
+        text.contains("may round it in each row")
+    };
+    assert_eq!(["sum(cents / 3)", "sum(cents / 100)", "sum(cents) / 3"].map(is_named), [true, false, false]);
 }
 
 #[test]

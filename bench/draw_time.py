@@ -180,8 +180,9 @@ class Shop:
         token = server.run("token", "--config", server.config, *rights).stdout.strip()
         self.headers = CSV | {"Authorization": f"Bearer {token}"}
 
-    def send(self, table: str, lines: list[str]) -> None:
-        self.server.request("POST", f"/api/v1/ingest/{table}?wait=30s", "\n".join(lines), self.headers)
+    def send(self, table: str, lines: list[str], *, waits: bool = True) -> None:
+        path = f"/api/v1/ingest/{table}{'?wait=30s' if waits else ''}"
+        self.server.request("POST", path, "\n".join(lines), self.headers)
 
     def open(self) -> None:
         products = [f"{it},Product {it},Category {it % 15}" for it in range(PRODUCTS)]
@@ -212,8 +213,10 @@ class Shop:
                 status = dice.choices(["paid", "shipped", "delivered"], [1, 2, 7])[0]
                 buyer = own if dice.random() < 0.7 else dice.randint(1, own)
                 orders.append(f"{start},{status},{dice.choice(['web', 'app'])},{buyer},{sum(prices):.2f}")
-            self.send("orders", orders)
-            self.send("items", items)
+            # Cold takes old days only every few seconds, so a wait for each batch would take a quarter of an hour.
+            is_last = first + BATCH >= count
+            self.send("orders", orders, waits=is_last)
+            self.send("items", items, waits=is_last)
 
     def amend(self, seller: int) -> None:
         """Replaces the seller's last order by one of now, so that the seller does not grow."""

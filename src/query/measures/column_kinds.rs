@@ -15,6 +15,7 @@ use sqlparser::ast;
 use super::amounts;
 use super::own_rates::{Factors, OwnConversion};
 use super::source::{ColumnKind, place_of};
+use super::stored_money::StoredMoney;
 use super::value_rows::ValueRows;
 use super::view_columns::Meanings;
 use super::view_currencies::ViewCurrencies;
@@ -34,6 +35,17 @@ pub struct ColumnRisks {
     /// The source's columns that may be its exchange rate.
     pub rates: Vec<usize>,
     pub conversion: OwnConversion,
+}
+
+impl ColumnRisks {
+    /// May its values be in another unit than a column of this kind has?
+    pub fn has_other_unit_than(&self, kind: ColumnKind) -> bool {
+        match self.unit {
+            ColumnKind::Plain => false,
+            ColumnKind::UnclearAmount => true,
+            unit => (unit == ColumnKind::MinorAmount) != (kind == ColumnKind::MinorAmount),
+        }
+    }
 }
 
 /// Those of a source, by their places.
@@ -66,14 +78,17 @@ impl Factors<usize> for SourceFactors<'_> {
     }
 }
 
-pub fn risks_in(table: &MetricTable, catalog: &Catalog) -> Vec<ColumnRisks> {
-    let rows = &table.metric.table;
-    let of_rows = conversion_risks(&rows.schema, catalog);
+pub fn risks_in(table: &MetricTable, stored: &StoredMoney<'_>) -> Vec<ColumnRisks> {
+    let (rows, catalog) = (&table.metric.table, stored.catalog);
+    let of_rows = conversion_risks(&rows.schema, stored);
     let factors =
         SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &of_rows };
-    let mut all = conversion_risks(&table.schema, catalog);
+    let mut all = conversion_risks(&table.schema, stored);
     for (place, risks) in all.iter_mut().enumerate() {
         risks.rows = ValueRows::in_source(repeats_in(table, place));
+        if has_unclear_unit(table, place, stored) {
+            risks.unit = ColumnKind::UnclearAmount;
+        }
         if let Some(aggregate) = aggregate_at(table, place) {
             let is_count = matches!(aggregate.function, Function::Count | Function::CountDistinct);
             let argument = argument_of(aggregate).filter(|_| !is_count);
@@ -83,15 +98,30 @@ pub fn risks_in(table: &MetricTable, catalog: &Catalog) -> Vec<ColumnRisks> {
     all
 }
 
+/// Is it such a column of a maintained view, or a metric's aggregate over one?
+fn has_unclear_unit(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> bool {
+    match aggregate_at(table, place) {
+        Some(aggregate) => inputs_of(aggregate, &table.metric.table).any(|field| stored.has_unclear_unit(field)),
+        None => stored.has_unclear_unit(table.schema.field(place)),
+    }
+}
+
+/// The columns of whose values it is made. A count has none.
+fn inputs_of<'a>(aggregate: &Aggregate, rows: &'a Table) -> impl Iterator<Item = &'a Field> {
+    let is_count = matches!(aggregate.function, Function::Count | Function::CountDistinct);
+    let columns = aggregate.argument.iter().filter(|_| !is_count).flat_map(|argument| argument.columns());
+    columns.map(|column| rows.schema.field(column)).collect::<Vec<_>>().into_iter()
+}
+
 /// By the names and types of a table's columns.
-fn conversion_risks(schema: &Schema, catalog: &Catalog) -> Vec<ColumnRisks> {
-    let money = catalog.money();
+fn conversion_risks(schema: &Schema, stored: &StoredMoney<'_>) -> Vec<ColumnRisks> {
+    let (catalog, money) = (stored.catalog, stored.catalog.money());
     let risks = |own: usize| {
         let field = schema.field(own);
         if money.currency_field(schema).is_none() || money.is_factor(field.name()) {
             return ColumnRisks::default();
         }
-        let is_money = kind_of(field, catalog).is_money();
+        let is_money = stored.kind(field).is_money();
         let is_rate = |place: &usize| is_money && *place != own && may_be_rate(schema.field(*place), catalog);
         let may_be_converted = money.names_a_currency(field.name());
         let has_unconverted_term = !may_be_converted && money.lists_as_amount(field.name());
@@ -117,7 +147,7 @@ pub fn may_be_rate(field: &Field, catalog: &Catalog) -> bool {
 }
 
 /// Does `[money]` list a view's column? A name that one of its tables has, too, may be listed for that one alone.
-fn is_listed_for_view(plan: &RelationalPlan, place: usize, catalog: &Catalog) -> bool {
+pub fn is_listed_for_view(plan: &RelationalPlan, place: usize, catalog: &Catalog) -> bool {
     let schema = plan.schema();
     let name = schema.field(place).name();
     catalog.money().lists_as_amount(name) && plan.scans().all(|scan| place_of(name, &scan.table.schema).is_none())
@@ -179,10 +209,12 @@ pub fn guessed_kinds(plan: &RelationalPlan, catalog: &Catalog) -> Vec<ColumnKind
     let origins = plan.result.columns.iter().map(|column| &plan.facts.columns[*column].origin);
     let kind =
         |(field, origin): (&Arc<Field>, &Option<(Arc<MetricTable>, usize)>)| match (origin, kind_of(field, catalog)) {
-            (Some((table, place)), own) => match kind_in(table, *place, catalog) {
-                ColumnKind::Plain => own,
-                traced => traced,
-            },
+            (Some((table, place)), own) => {
+                match kind_in(table, *place, &StoredMoney::new(&table.metric.table, catalog)) {
+                    ColumnKind::Plain => own,
+                    traced => traced,
+                }
+            }
             (None, ColumnKind::Plain) if is_decimal(field) && !catalog.money().is_factor(field.name()) => {
                 ColumnKind::LikelyAmount
             }
@@ -227,37 +259,39 @@ pub fn kind_of(field: &Field, catalog: &Catalog) -> ColumnKind {
     }
 }
 
-pub fn kind_in(table: &MetricTable, place: usize, catalog: &Catalog) -> ColumnKind {
+/// `stored`: of the table whose rows it has or counts.
+pub fn kind_in(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> ColumnKind {
     match aggregate_at(table, place) {
         Some(Aggregate { function: Function::Avg | Function::CountDistinct, .. }) => ColumnKind::Unsummable,
         Some(Aggregate { function: Function::Count, .. }) => ColumnKind::Plain,
-        Some(aggregate) => kind_of_aggregate(aggregate, &table.metric.table, catalog),
-        None => kind_of(table.schema.field(place), catalog),
+        Some(aggregate) => kind_of_aggregate(aggregate, &table.metric.table, stored),
+        None => stored.kind(table.schema.field(place)),
     }
 }
 
-/// Of a metric's aggregate over minor units, also of one that cannot be summed. `None`: it is no such column.
-pub fn unit_in(table: &MetricTable, place: usize, catalog: &Catalog) -> Option<ColumnKind> {
+/// Of a metric's aggregate over minor units, also of one that cannot be summed, and of what has an unclear unit. `None`: it is no such
+/// column.
+pub fn unit_in(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> Option<ColumnKind> {
+    if has_unclear_unit(table, place, stored) {
+        return Some(ColumnKind::UnclearAmount);
+    }
     let rows = &table.metric.table;
     let aggregate = aggregate_at(table, place)?;
-    let is_minor = |column: usize| catalog.money().is_in_minor_units(&rows.columns[column].name);
-    let is_count = matches!(aggregate.function, Function::Count | Function::CountDistinct);
-    if is_count || !aggregate.argument.as_ref()?.columns().into_iter().any(is_minor) {
+    if !inputs_of(aggregate, rows).any(|field| stored.kind(field) == ColumnKind::MinorAmount) {
         return None;
     }
-    match kind_of_aggregate(aggregate, rows, catalog) {
+    match kind_of_aggregate(aggregate, rows, stored) {
         ColumnKind::Unsummable => Some(ColumnKind::UnclearAmount),
         kind => Some(kind),
     }
 }
 
 /// An aggregate over an amount is one.
-fn kind_of_aggregate(aggregate: &Aggregate, table: &Table, catalog: &Catalog) -> ColumnKind {
-    let of_column = |name: &str| {
-        place_of(name, &table.schema).map_or(ColumnKind::Plain, |it| kind_of(table.schema.field(it), catalog))
-    };
-    let has_minor_units = table.columns.iter().any(|column| catalog.money().is_in_minor_units(&column.name));
-    let needs_kind = has_minor_units || catalog.money().currency_column(table).is_some();
+fn kind_of_aggregate(aggregate: &Aggregate, table: &Table, stored: &StoredMoney<'_>) -> ColumnKind {
+    let of_column =
+        |name: &str| place_of(name, &table.schema).map_or(ColumnKind::Plain, |it| stored.kind(table.schema.field(it)));
+    let has_minor_units = table.schema.fields().iter().any(|field| stored.kind(field) == ColumnKind::MinorAmount);
+    let needs_kind = has_minor_units || stored.catalog.money().currency_column(table).is_some();
     let unclear = if needs_kind { ColumnKind::Unsummable } else { ColumnKind::Plain };
     argument_of(aggregate).and_then(|argument| amounts::kind(&argument, &of_column)).unwrap_or(unclear)
 }

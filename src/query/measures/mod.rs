@@ -31,6 +31,7 @@ pub mod part;
 mod query_names;
 pub mod select;
 pub mod source;
+mod stored_money;
 mod table_edits;
 mod table_use;
 mod timings;

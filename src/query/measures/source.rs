@@ -20,6 +20,7 @@ use super::column_kinds::{
 };
 use super::metric_texts;
 use super::own_rates::{OwnConversion, operands};
+use super::stored_money::StoredMoney;
 use super::value_rows::{ValueRole, ValueRows};
 use super::view_times::{has_cluster_time, is_zone_free};
 use crate::relational::view_plan;
@@ -142,16 +143,18 @@ impl MeasureSource {
     pub fn of_metric(metric: &Metric, catalog: &Catalog) -> Self {
         let own: Vec<_> = catalog.metric_tables().iter().filter(|table| table.metric.name == metric.name).collect();
         let (schema, rows) = (own[0].schema.clone(), &metric.table);
+        let stored = StoredMoney::new(rows, catalog);
         let currency = match catalog.money().currency_column(rows) {
             Some(column) if metric.group.contains(&column) => SourceCurrency::Column(rows.columns[column].name.clone()),
             Some(_) => SourceCurrency::Lost,
+            None if stored.has_lost_currency => SourceCurrency::Lost,
             None => SourceCurrency::None,
         };
         Self {
             name: metric.name.to_string(),
             tables: own.iter().map(|table| (table.window, table.name.to_string())).collect(),
-            columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, catalog)).collect(),
-            risks: risks_in(own[0], catalog),
+            columns: (0..schema.fields().len()).map(|place| kind_in(own[0], place, &stored)).collect(),
+            risks: risks_in(own[0], &stored),
             guessed_columns: None,
             time: Some(WINDOW_START.into()),
             filter: None,
@@ -189,12 +192,14 @@ impl MeasureSource {
     pub fn of_table(table: &Table, catalog: &Catalog) -> Result<Self, String> {
         let name = table.present_name.to_string();
         let rows = catalog.row_table(&name).ok_or_else(|| format!("the rows of '{name}' cannot be read"))?;
-        let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, catalog)).collect();
+        let stored = StoredMoney::new(table, catalog);
+        let columns = (0..rows.schema.fields().len()).map(|place| kind_in(rows, place, &stored)).collect();
         let time = table.has_time().then_some(0);
         let source = Self::of_relation(&name, rows.schema.clone(), columns, time, owner_of(table), catalog);
         let has_cluster_time = has_cluster_time(table, catalog);
         let clocks = if has_cluster_time { SourceClocks::Cluster } else { source.clocks };
-        Ok(Self { risks: risks_in(rows, catalog), clocks, has_cluster_time, ..source })
+        let currency = if stored.has_lost_currency { SourceCurrency::Lost } else { source.currency.clone() };
+        Ok(Self { risks: risks_in(rows, &stored), currency, clocks, has_cluster_time, ..source })
     }
 
     fn of_view(view: &View, time: Option<&str>, catalog: &Catalog) -> Result<Self, String> {
@@ -229,12 +234,14 @@ impl MeasureSource {
             source.clocks = SourceClocks::Cluster;
         }
         for table in plan.scans().map(|scan| &scan.table) {
-            if source.currency == SourceCurrency::None && catalog.money().currency_column(&table.metric.table).is_some()
-            {
+            let rows = &table.metric.table;
+            let has_currencies =
+                catalog.money().currency_column(rows).is_some() || StoredMoney::new(rows, catalog).has_lost_currency;
+            if source.currency == SourceCurrency::None && has_currencies {
                 source.currency = SourceCurrency::Lost;
             }
             source.tables[0].0 = source.tables[0].0.max(table.window);
-            source.has_cluster_time |= !table.is_of_rows() && has_cluster_time(&table.metric.table, catalog);
+            source.has_cluster_time |= !table.is_of_rows() && has_cluster_time(rows, catalog);
             if table.metric.zone_by.is_some() {
                 source.clocks = SourceClocks::Own;
             }
@@ -298,11 +305,7 @@ impl MeasureSource {
         let name = |column: &usize| self.schema.field(*column).name().clone();
         let is_foreign =
             |it: &&usize| is_by_row && self.columns[**it].is_money() && self.risks[**it].has_foreign_currency;
-        let has_other_unit = |it: &&usize| match (self.risks[**it].unit, self.columns[**it]) {
-            (ColumnKind::Plain, _) => false,
-            (ColumnKind::UnclearAmount, _) => true,
-            (unit, kind) => (unit == ColumnKind::MinorAmount) != (kind == ColumnKind::MinorAmount),
-        };
+        let has_other_unit = |it: &&usize| self.risks[**it].has_other_unit_than(self.columns[**it]);
         let units = columns.iter().find(has_other_unit).map(name).map(Ambiguity::Units);
         units.or_else(|| columns.iter().find(is_foreign).map(name).map(Ambiguity::Currency))
     }

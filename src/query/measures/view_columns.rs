@@ -14,6 +14,7 @@ use super::amounts::{self, calls_minor_unit};
 use super::column_kinds::{has_fractions, kind_in, may_be_rate, risks_in, unit_in};
 use super::own_rates::{Factors, OwnConversion, may_convert, operands};
 use super::source::ColumnKind;
+use super::stored_money::StoredMoney;
 use super::unit_scales::may_be_scale;
 use crate::relational::RelationalPlan;
 use crate::relational::columns::{ColumnNumber, QueryColumns};
@@ -146,21 +147,22 @@ impl<'a> Meanings<'a> {
 
     fn scan(&mut self, scan: &TableScan) {
         let currency = self.catalog.money().currency_field(&scan.table.schema);
-        let risks = risks_in(&scan.table, self.catalog);
+        let stored = StoredMoney::new(&scan.table.metric.table, self.catalog);
+        let risks = risks_in(&scan.table, &stored);
         for (place, column) in scan.columns.iter().enumerate() {
             let role = match scan.table.schema.field(place) {
                 field if self.catalog.money().is_factor(field.name()) => FactorRole::Listed,
                 field if may_be_rate(field, self.catalog) => FactorRole::MayBeRate,
                 _ => FactorRole::Unknown,
             };
-            let kind = match kind_in(&scan.table, place, self.catalog) {
+            let kind = match kind_in(&scan.table, place, &stored) {
                 ColumnKind::Unsummable if self.has_fractions(*column) => ColumnKind::LikelyAmount,
                 ColumnKind::Unsummable => ColumnKind::Plain,
                 kind => kind,
             };
             let meaning = Meaning {
                 kind,
-                unit: unit_in(&scan.table, place, self.catalog).unwrap_or(kind),
+                unit: unit_in(&scan.table, place, &stored).unwrap_or(kind),
                 table: Some(scan.table.id),
                 is_by_currency: currency.is_some(),
                 is_currency: currency == Some(place),

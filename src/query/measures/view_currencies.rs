@@ -11,6 +11,7 @@ use holdfast_model::expr::written_name;
 use sqlparser::ast::Expr;
 
 use super::column_kinds::kind_in;
+use super::stored_money::StoredMoney;
 use super::value_rows::ValueMark;
 use super::view_rows::{ViewRows, columns_of, marks};
 use crate::relational::RelationalPlan;
@@ -160,9 +161,10 @@ impl<'a> ViewCurrencies<'a> {
         let table = &scan.table.metric.table;
         let currency = money.currency_field(&scan.table.schema).map(|place| scan.columns[place]);
         let is_left_out = !of_table(&scan.table, money).is_empty();
+        let stored = StoredMoney::new(table, self.catalog);
         for (place, column) in scan.columns.iter().enumerate() {
             let columns = currency.or(is_left_out.then_some(*column)).into_iter().collect();
-            let is_money = kind_in(&scan.table, place, self.catalog).is_money();
+            let is_money = kind_in(&scan.table, place, &stored).is_money();
             self.own.insert(*column, OwnCurrencies { columns, is_money });
         }
         self.restrict(&scan.conditions);

@@ -26,6 +26,8 @@ use crate::init::text::{comment, list, setting, string};
 
 /// The owner of all rows in a shop without sellers.
 const ONE_SHOP: &str = "shop";
+/// The view's column for what is added up.
+const AMOUNT: &str = "amount";
 
 #[derive(Clone)]
 pub struct ReportInput<'a> {
@@ -420,8 +422,12 @@ impl ViewColumns<'_> {
         if let Some((name, _)) = self.list.iter().find(|(_, known)| *known == expr) {
             return name.clone();
         }
-        let taken = || self.shape.columns.iter().map(|it| &it.name).chain(self.list.iter().map(|it| &it.0));
-        let name = unique(&plain_name(wanted, "amount"), |name| taken().any(|it| it.eq_ignore_ascii_case(name)));
+        // `[money]` says that an amount is in its row's currency only under a name that the view's tables lack.
+        let of_tables = || self.shape.scope.tables.iter().flat_map(|it| &it.survey.columns).map(|it| &it.name);
+        let of_view = || self.shape.columns.iter().map(|it| &it.name).chain(self.list.iter().map(|it| &it.0));
+        let is_amount = wanted == AMOUNT;
+        let taken = || of_view().chain(of_tables().filter(|_| is_amount));
+        let name = unique(&plain_name(wanted, AMOUNT), |name| taken().any(|it| it.eq_ignore_ascii_case(name)));
         self.list.push((name.clone(), expr));
         name
     }
@@ -486,7 +492,7 @@ fn view_of(shape: &ReportShape<'_>, name: &str, aggregates: &[&KeptAggregate]) -
         let argument = argument_of(aggregate).map(|it| if is_converted(&it) { plus_zero(it) } else { it });
         let wanted = aggregate.argument.as_ref().and_then(as_column).filter(|_| aggregate.function == "count");
         let wanted =
-            wanted.map_or(if aggregate.function == "count" { "counted" } else { "amount" }, |(_, name)| &name.value);
+            wanted.map_or(if aggregate.function == "count" { "counted" } else { AMOUNT }, |(_, name)| &name.value);
         arguments.push(argument.map(|argument| columns.add(wanted, argument)));
     }
     let sql = columns.selected_from(query)?;

@@ -74,6 +74,13 @@ OF_QUOTIENTS = Report(
     {JOINED} group by 1, 2, 3""",
     ["maintained = true"],
 )
+OF_JSON = Report(
+    f"""select p."sellerId", date(o."Paid at"), sum(cents) as revenue,
+    count(p.details ->> 'maker') as objects, count(*) filter (where p.details -> 'fees' ->> -1 = '3.25') as last_fees,
+    count(*) filter (where p.details @> '{{"maker": {{"id": 1}}}}' or p.details @> '{{"fees": 3.25}}') as contained
+    {JOINED} group by 1, 2""",
+    ["[measure.objects]", "[measure.contained]"],
+)
 OF_COLLATIONS = Report(
     """with o as (select id, "Paid at", coalesce(state, 'new') as stage from "order" where left(state, 1) <> 'C')
     select date("Paid at") as day, stage, sum(cents) as revenue, sum(locate('P', stage) > 0) as paid_items
@@ -191,7 +198,8 @@ def main() -> None:
         is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
         with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
             shop = Marketplace(database)
-            for report in OF_BOTH + ([OF_POSTGRES, OF_QUOTIENTS] if is_postgres else [OF_MYSQL, OF_COLLATIONS]):
+            own = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON] if is_postgres else [OF_MYSQL, OF_COLLATIONS]
+            for report in OF_BOTH + own:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)
     print("all reports equal the database")

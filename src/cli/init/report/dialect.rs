@@ -18,7 +18,7 @@ use sqlparser::ast::{
 use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
 use super::syntax::{as_call, as_column, as_number, as_text, bare, call, cast, in_lines, text};
-use super::{OwnNames, Report, padding};
+use super::{OwnNames, Report, json, padding};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
@@ -88,6 +88,11 @@ impl VisitorMut for Rewriter<'_> {
                 "{expr} sees the padding of {padded}, which holdfast lacks. Cast it to text, and the database ignores it, too"
             ));
         }
+        if let Some(value) = json::compared_value(expr) {
+            return ControlFlow::Break(format!(
+                "{expr} compares the JSON value {value}. Take its text with ->> or #>>, and cast that if it is a number"
+            ));
+        }
         padding::trim_constants(expr, self.scope);
         ControlFlow::Continue(())
     }
@@ -104,15 +109,6 @@ impl VisitorMut for Rewriter<'_> {
         }
         ControlFlow::Continue(())
     }
-}
-
-/// Each step is a key, or a place in an array.
-fn json_path<'a>(steps: impl IntoIterator<Item = &'a str>) -> Expr {
-    let step = |step: &str| match step.parse::<u32>() {
-        Ok(place) => format!("[{place}]"),
-        Err(_) => format!(".{}", serde_json::Value::from(step)),
-    };
-    text(&format!("${}", steps.into_iter().map(step).collect::<String>()))
 }
 
 impl Rewriter<'_> {
@@ -177,26 +173,22 @@ impl Rewriter<'_> {
     }
 
     fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {
-        use BinaryOperator::{Arrow, AtArrow, Divide, Eq, HashArrow, HashLongArrow, LongArrow, NotEq};
-        let function =
-            |op: &BinaryOperator| if matches!(op, Arrow | HashArrow) { "json_extract" } else { "json_value" };
+        use BinaryOperator::{AtArrow, Divide, Eq, NotEq};
+        if let Some(extraction) = json::extraction(expr) {
+            return Some(extraction);
+        }
         match expr {
             Expr::Cast { expr, data_type, .. } => self.cast(expr, data_type),
             Expr::BinaryOp { left, op: Divide, right } => {
                 self.quotient(expr, [left, right].map(|it| self.scope.kind(it)))
             }
-            Expr::BinaryOp { left, op: op @ (Arrow | LongArrow), right } => {
-                let path = match as_text(right) {
-                    Some(key) => text(&format!("$.{}", serde_json::Value::from(key))),
-                    None => json_path([as_number(right)?]),
-                };
-                Some(call(function(op), [*left.clone(), path]))
+            Expr::BinaryOp { left, op: AtArrow, right } => {
+                let found = json::containment(left, right);
+                let remark =
+                    || format!("@> {right} also finds its values in an array within an array; the database does not");
+                self.remarks.extend(found.may_find_more.then(remark));
+                Some(found.condition)
             }
-            Expr::BinaryOp { left, op: op @ (HashArrow | HashLongArrow), right } => {
-                let steps = as_text(right)?.strip_prefix('{')?.strip_suffix('}')?.split(',');
-                Some(call(function(op), [*left.clone(), json_path(steps.map(|step| step.trim().trim_matches('"')))]))
-            }
-            Expr::BinaryOp { left, op: AtArrow, right } => Some(call("json_contains", [*left.clone(), *right.clone()])),
             Expr::AtTimeZone { timestamp, time_zone: to } => {
                 let Expr::AtTimeZone { timestamp, time_zone: from } = bare(timestamp) else { return None };
                 self.scope.column(timestamp).filter(|found| !found.column.has_zone)?;
@@ -207,12 +199,6 @@ impl Rewriter<'_> {
             _ => {
                 let found = as_call(expr)?;
                 let (first, rest) = found.arguments.split_first()?;
-                let with_path = |name| {
-                    Some(call(
-                        name,
-                        [(*first).clone(), json_path(rest.iter().map(|it| as_text(it)).collect::<Option<Vec<_>>>()?)],
-                    ))
-                };
                 match found.name.as_str() {
                     // It skips nulls.
                     "concat" => Some(call(
@@ -220,8 +206,6 @@ impl Rewriter<'_> {
                         [text("")].into_iter().chain(found.arguments.iter().map(|it| (*it).clone())),
                     )),
                     "to_timestamp" if rest.is_empty() => Some(call("from_unixtime", [(*first).clone()])),
-                    "json_extract_path" | "jsonb_extract_path" => with_path("json_extract"),
-                    "json_extract_path_text" | "jsonb_extract_path_text" => with_path("json_value"),
                     _ => None,
                 }
             }

@@ -46,17 +46,24 @@ impl<'a> RequiredTables<'a> {
         Self { tables }
     }
 
-    /// A part of this value that may be null, and then makes the whole of a sum or a difference null.
-    pub fn added_null<'e>(&self, value: &'e Expr) -> Option<&'e Expr> {
-        match bare(value) {
-            _ if !has_aggregate(value) => None,
-            Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } => {
-                [left, right].into_iter().find_map(|side| self.null_for_zero(side).or_else(|| self.added_null(side)))
+    /// The parts of this value that may be null, and then make the whole of a sum or a difference null.
+    pub fn added_nulls<'e>(&self, value: &'e Expr) -> Vec<&'e Expr> {
+        let (operands, is_sum): (Vec<&Expr>, _) = match bare(value) {
+            _ if !has_aggregate(value) => return Vec::new(),
+            Expr::BinaryOp { left, op, right } => {
+                (vec![left, right], matches!(op, BinaryOperator::Plus | BinaryOperator::Minus))
             }
-            Expr::BinaryOp { left, right, .. } => self.added_null(left).or_else(|| self.added_null(right)),
-            Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => self.added_null(expr),
-            _ => as_call(value)?.arguments.into_iter().find_map(|argument| self.added_null(argument)),
+            Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => (vec![expr], false),
+            _ => (as_call(value).map(|call| call.arguments).unwrap_or_default(), false),
+        };
+        let mut parts = Vec::new();
+        for operand in operands {
+            let own = self.null_for_zero(operand).filter(|_| is_sum);
+            for part in own.into_iter().chain(self.added_nulls(operand)) {
+                parts.extend(Some(part).filter(|part| !parts.contains(part)));
+            }
         }
+        parts
     }
 
     /// The part for which the database may give null for this, where a measure gives zero.

@@ -336,12 +336,16 @@ impl<'a> ReportShape<'a> {
     fn null_remarks(&self, values: &[usize]) -> Vec<String> {
         let tables = RequiredTables::new(&self.query, self.scope.tables);
         let remark = |column: &ReportColumn| {
-            let part = tables.added_null(&column.expr)?;
-            Some(format!(
-                "on a day on which {part} is null, '{}' is null in the database, and counts nothing here. \
-                 To count such days, write coalesce({part}, 0)",
-                column.written
-            ))
+            let parts = tables.added_nulls(&column.expr);
+            let mended: Vec<_> = parts.iter().map(|part| format!("coalesce({part}, 0)")).collect();
+            (!mended.is_empty()).then(|| {
+                format!(
+                    "'{}' counts nothing on a day on which one of its sums is null, as in the database. To count such \
+                     days, write {}",
+                    column.written,
+                    mended.join(" and ")
+                )
+            })
         };
         values.iter().filter_map(|at| remark(&self.columns[*at])).collect()
     }

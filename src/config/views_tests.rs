@@ -64,7 +64,7 @@ const MEASURES: [&str; 4] = ["of_plain", "of_kept", "counted.x", "of_above"];
 
 fn with_money(selected: &str, amounts: &str) -> Result<Loaded, String> {
     let sql = format!("owner = 'seller', sql = 'select seller, at, {selected} from sales'");
-    let group = if selected.starts_with("currency") { "'currency'" } else { "" };
+    let group = if selected.contains("currency") { "'currency'" } else { "" };
     let text = format!(
         "table = [{{ name = 'sales', key = ['id'], partition_by = 'seller', time = 'at', columns = {{ id = 'int', seller = 'int', \
             at = 'timestamp', currency = 'text', total = 'decimal(9,2)', cents = 'int', fx = 'decimal(9,4)', units = 'int' }} }}]
@@ -108,6 +108,19 @@ fn a_stored_amount_of_an_unclear_currency_or_unit_is_never_exact() {
         for name in MEASURES {
             assert!(measures.get(name).expect(name).is_ambiguous(), "{name}: {value}");
         }
+    }
+}
+
+#[test]
+fn a_stored_amount_beside_another_currency_is_not_exact_in_measures_or_rows() {
+    let catalog = with_money("upper(units::text) as currency, total as x", "'total'").expect("it is valid").catalog;
+    let measures = Measures::new(&catalog).expect("they are valid");
+    for name in MEASURES {
+        assert!(measures.get(name).expect(name).is_ambiguous(), "{name}");
+    }
+    for name in ["plain", "kept", "above"] {
+        let source = MeasureSource::named(name, None, &catalog).expect(name);
+        assert!(source.misread_rows(&["x".into()], &catalog).is_some(), "{name}");
     }
 }
 

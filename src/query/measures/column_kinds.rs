@@ -86,7 +86,9 @@ pub fn risks_in(table: &MetricTable, stored: &StoredMoney<'_>) -> Vec<ColumnRisk
     let mut all = conversion_risks(&table.schema, stored);
     for (place, risks) in all.iter_mut().enumerate() {
         risks.rows = ValueRows::in_source(repeats_in(table, place));
-        if has_unclear_unit(table, place, stored) {
+        let fields = stored_fields(table, place);
+        risks.has_foreign_currency = fields.iter().any(|field| stored.has_foreign_currency(field));
+        if fields.iter().any(|field| stored.has_unclear_unit(field)) {
             risks.unit = ColumnKind::UnclearAmount;
         }
         if let Some(aggregate) = aggregate_at(table, place) {
@@ -98,11 +100,11 @@ pub fn risks_in(table: &MetricTable, stored: &StoredMoney<'_>) -> Vec<ColumnRisk
     all
 }
 
-/// Is it such a column of a maintained view, or a metric's aggregate over one?
-fn has_unclear_unit(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> bool {
+/// The stored column that this one is, or those of a metric's aggregate.
+pub fn stored_fields(table: &MetricTable, place: usize) -> Vec<&Field> {
     match aggregate_at(table, place) {
-        Some(aggregate) => inputs_of(aggregate, &table.metric.table).any(|field| stored.has_unclear_unit(field)),
-        None => stored.has_unclear_unit(table.schema.field(place)),
+        Some(aggregate) => inputs_of(aggregate, &table.metric.table).collect(),
+        None => vec![table.schema.field(place)],
     }
 }
 
@@ -272,7 +274,7 @@ pub fn kind_in(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> C
 /// Of a metric's aggregate over minor units, also of one that cannot be summed, and of what has an unclear unit. `None`: it is no such
 /// column.
 pub fn unit_in(table: &MetricTable, place: usize, stored: &StoredMoney<'_>) -> Option<ColumnKind> {
-    if has_unclear_unit(table, place, stored) {
+    if stored_fields(table, place).iter().any(|field| stored.has_unclear_unit(field)) {
         return Some(ColumnKind::UnclearAmount);
     }
     let rows = &table.metric.table;

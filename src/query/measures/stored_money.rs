@@ -18,6 +18,8 @@ use crate::sql::plan_cache::PLANNER_STACK_BYTES;
 struct ViewColumnMoney {
     kind: ColumnKind,
     has_unclear_unit: bool,
+    /// The column with the currency may not be its own.
+    has_foreign_currency: bool,
 }
 
 pub struct StoredMoney<'a> {
@@ -46,11 +48,13 @@ impl<'a> StoredMoney<'a> {
         for (place, risks) in risks_of_view(&plan, &kinds, catalog).into_iter().enumerate() {
             let kind = kinds[place];
             let is_derived = kind.is_money() && !is_listed_for_view(&plan, place, catalog);
-            let is_unclear = is_derived && (risks.has_foreign_currency || risks.conversion.may_be_converted);
+            let is_unclear = is_derived && risks.conversion.may_be_converted;
             // An unclear amount is never divided as a minor one.
             let has_unclear_unit = risks.has_other_unit_than(kind) || is_unclear && kind == ColumnKind::MinorAmount;
             let kind = if is_unclear { ColumnKind::UnclearAmount } else { kind };
-            self.of_view.insert(plan.result.names[place].clone(), ViewColumnMoney { kind, has_unclear_unit });
+            let has_foreign_currency = is_derived && risks.has_foreign_currency;
+            let column = ViewColumnMoney { kind, has_unclear_unit, has_foreign_currency };
+            self.of_view.insert(plan.result.names[place].clone(), column);
             self.has_lost_currency |= is_derived && drops_currency;
         }
     }
@@ -58,6 +62,10 @@ impl<'a> StoredMoney<'a> {
     /// Of one of the table's columns.
     pub fn kind(&self, field: &Field) -> ColumnKind {
         self.of_view.get(field.name()).map_or_else(|| kind_of(field, self.catalog), |column| column.kind)
+    }
+
+    pub fn has_foreign_currency(&self, field: &Field) -> bool {
+        self.of_view.get(field.name()).is_some_and(|column| column.has_foreign_currency)
     }
 
     pub fn has_unclear_unit(&self, field: &Field) -> bool {

@@ -10,7 +10,7 @@ use holdfast_model::catalog::Catalog;
 use holdfast_model::expr::written_name;
 use sqlparser::ast::Expr;
 
-use super::column_kinds::kind_in;
+use super::column_kinds::{kind_in, stored_fields};
 use super::stored_money::StoredMoney;
 use super::value_rows::ValueMark;
 use super::view_rows::{ViewRows, columns_of, marks};
@@ -163,7 +163,10 @@ impl<'a> ViewCurrencies<'a> {
         let is_left_out = !of_table(&scan.table, money).is_empty();
         let stored = StoredMoney::new(table, self.catalog);
         for (place, column) in scan.columns.iter().enumerate() {
-            let columns = currency.or(is_left_out.then_some(*column)).into_iter().collect();
+            // No column shows its currency, just as if that were left out.
+            let is_foreign = stored_fields(&scan.table, place).iter().any(|field| stored.has_foreign_currency(field));
+            let shown = currency.filter(|_| !is_foreign);
+            let columns = shown.or((is_left_out || is_foreign).then_some(*column)).into_iter().collect();
             let is_money = kind_in(&scan.table, place, &stored).is_money();
             self.own.insert(*column, OwnCurrencies { columns, is_money });
         }

@@ -77,6 +77,7 @@ OF_QUOTIENTS = Report(
 OF_JSON = Report(
     f"""select p."sellerId", date(o."Paid at"), sum(cents) as revenue,
     count(p.details ->> 'maker') as objects, count(*) filter (where p.details -> 'fees' ->> -1 = '3.25') as last_fees,
+    count(p.details #>> '{{sizes,0}}') as keyed, count(p.details -> 'sizes' -> 0) as placed,
     count(*) filter (where p.details @> '{{"maker": {{"id": 1}}}}' or p.details @> '{{"fees": 3.25}}') as contained
     {JOINED} group by 1, 2""",
     ["[measure.objects]", "[measure.contained]"],
@@ -124,7 +125,7 @@ class Marketplace:
         number, pick = self.dice.randrange, self.dice.choice
         day = f"2026-11-0{1 + number(5)}"
         time, state = pick([f"'{day} {number(24)}:30:00'"] * 9 + ["null"]), pick(["paid", "Paid", "cancelled", "new"])
-        details = f"""'{{"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25]}}'"""
+        details = f"""'{{"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25], "sizes": {{"0": 1}}}}'"""
         item = f"{number(400)}, {number(30)}, {number(10)}, {number(4)}, {number(5000)}, 0.{number(3)}"
         order = self.in_dialect('"order"')
         return [

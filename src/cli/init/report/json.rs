@@ -2,8 +2,9 @@
 //!
 //! Invariant: a JSON value is never compared as a text.
 
-use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
+use super::kinds::ValueKind;
 use super::syntax::{as_call, as_number, as_text, bare, call, text};
 
 /// A `@>` as a condition.
@@ -17,24 +18,78 @@ fn key_step(key: &str) -> String {
     format!(".{}", serde_json::Value::from(key))
 }
 
-/// `None`: it counts from the end, and is not the last.
-fn place_step(place: i64) -> Option<String> {
-    match place {
-        0.. => Some(format!("[{place}]")),
-        -1 => Some("[last]".into()),
-        _ => None,
+enum JsonStep<'a> {
+    Key(&'a str),
+    /// In an array.
+    Place(i64),
+    /// A place in an array, and a key in an object.
+    Either(&'a str, i64),
+}
+
+impl<'a> JsonStep<'a> {
+    fn in_path(step: &'a str) -> Self {
+        step.parse().map_or(Self::Key(step), |place| Self::Either(step, place))
+    }
+
+    fn of_operator(step: &'a Expr) -> Option<Self> {
+        match bare(step) {
+            Expr::UnaryOp { op: UnaryOperator::Minus, expr } => {
+                Some(Self::Place(-as_number(expr)?.parse::<i64>().ok()?))
+            }
+            _ => as_text(step).map(Self::Key).or_else(|| as_number(step)?.parse().ok().map(Self::Place)),
+        }
     }
 }
 
-/// Each step is a key, or a place in an array.
-fn path<'a>(steps: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    steps.into_iter().map(|step| step.parse().map_or_else(|_| Some(key_step(step)), place_step)).collect()
+/// A value, and the keys that lead on from it.
+struct JsonPlace {
+    document: Expr,
+    keys: String,
 }
 
-fn sole_step(step: &Expr) -> Option<String> {
-    match bare(step) {
-        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => place_step(-as_number(expr)?.parse::<i64>().ok()?),
-        _ => as_text(step).map(key_step).or_else(|| place_step(as_number(step)?.parse().ok()?)),
+impl JsonPlace {
+    /// `None`: a step counts from an array's end, and is not to its last.
+    fn new<'a>(document: &Expr, steps: impl IntoIterator<Item = JsonStep<'a>>) -> Option<Self> {
+        let mut reached = Self { document: document.clone(), keys: String::new() };
+        for step in steps {
+            // MySQL takes any other value for an array with only that.
+            let document = match step {
+                JsonStep::Key(key) => {
+                    reached.keys += &key_step(key);
+                    continue;
+                }
+                JsonStep::Place(place) => {
+                    call("if", [reached.is("OBJECT"), Expr::value(Value::Null), reached.element(place)?])
+                }
+                JsonStep::Either(key, place) => {
+                    call("if", [reached.is("ARRAY"), reached.element(place)?, reached.value(&key_step(key))])
+                }
+            };
+            reached = Self { document, keys: String::new() };
+        }
+        Some(reached)
+    }
+
+    fn value(&self, step: &str) -> Expr {
+        value_at(&self.document, &format!("{}{step}", self.keys))
+    }
+
+    fn element(&self, place: i64) -> Option<Expr> {
+        match place {
+            0.. => Some(self.value(&format!("[{place}]"))),
+            -1 => Some(self.value("[last]")),
+            _ => None,
+        }
+    }
+
+    fn is(&self, kind: &str) -> Expr {
+        binary(call("json_type", [self.value("")]), BinaryOperator::Eq, text(kind))
+    }
+
+    /// `json_value` has none for an array or an object, and `json_unquote` has one for JSON's null.
+    fn text(&self) -> Expr {
+        let scalar = call("json_value", [self.document.clone(), text(&format!("${}", self.keys))]);
+        call("coalesce", [scalar, call("nullif", [call("json_unquote", [self.value("")]), text("null")])])
     }
 }
 
@@ -42,34 +97,26 @@ fn value_at(document: &Expr, steps: &str) -> Expr {
     call("json_extract", [document.clone(), text(&format!("${steps}"))])
 }
 
-/// `json_value` has none for an array or an object, and `json_unquote` has one for JSON's null.
-fn text_at(document: &Expr, steps: &str) -> Expr {
-    let scalar = call("json_value", [document.clone(), text(&format!("${steps}"))]);
-    call("coalesce", [scalar, call("nullif", [call("json_unquote", [value_at(document, steps)]), text("null")])])
-}
-
 /// `None`: it is no such operator or function, or its path is not a constant that holdfast knows.
 pub fn extraction(expr: &Expr) -> Option<Expr> {
     use BinaryOperator::{Arrow, HashArrow, HashLongArrow, LongArrow};
     if let Expr::BinaryOp { left, op, right } = expr {
-        let listed = || {
-            let steps = as_text(right)?.strip_prefix('{')?.strip_suffix('}')?.split(',');
-            path(steps.map(|step| step.trim().trim_matches('"')))
-        };
-        return match op {
-            Arrow => Some(value_at(left, &sole_step(right)?)),
-            LongArrow => Some(text_at(left, &sole_step(right)?)),
-            HashArrow => Some(value_at(left, &listed()?)),
-            HashLongArrow => Some(text_at(left, &listed()?)),
+        let place = match op {
+            Arrow | LongArrow => JsonPlace::new(left, [JsonStep::of_operator(right)?]),
+            HashArrow | HashLongArrow => {
+                let steps = as_text(right)?.strip_prefix('{')?.strip_suffix('}')?.split_terminator(',');
+                JsonPlace::new(left, steps.map(|step| JsonStep::in_path(step.trim().trim_matches('"'))))
+            }
             _ => None,
-        };
+        }?;
+        return Some(if matches!(op, Arrow | HashArrow) { place.value("") } else { place.text() });
     }
     let found = as_call(expr)?;
     let (document, steps) = found.arguments.split_first()?;
-    let steps = || path(steps.iter().map(|step| as_text(step)).collect::<Option<Vec<_>>>()?);
+    let steps: Option<Vec<_>> = steps.iter().map(|step| as_text(step).map(JsonStep::in_path)).collect();
     match found.name.as_str() {
-        "json_extract_path" | "jsonb_extract_path" => Some(value_at(document, &steps()?)),
-        "json_extract_path_text" | "jsonb_extract_path_text" => Some(text_at(document, &steps()?)),
+        "json_extract_path" | "jsonb_extract_path" => Some(JsonPlace::new(document, steps?)?.value("")),
+        "json_extract_path_text" | "jsonb_extract_path_text" => Some(JsonPlace::new(document, steps?)?.text()),
         _ => None,
     }
 }
@@ -100,6 +147,15 @@ fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
 }
 
+fn without_casts_to_text(expr: &Expr) -> &Expr {
+    match bare(expr) {
+        Expr::Cast { expr, data_type, .. } if ValueKind::of_type(data_type) == Some(ValueKind::Text) => {
+            without_casts_to_text(expr)
+        }
+        other => other,
+    }
+}
+
 /// The operand of a comparison that is a JSON value. PostgreSQL compares those by their types and numbers.
 pub fn compared_value(expr: &Expr) -> Option<&Expr> {
     use BinaryOperator::{Arrow, Eq, Gt, GtEq, HashArrow, Lt, LtEq, NotEq};
@@ -111,8 +167,8 @@ pub fn compared_value(expr: &Expr) -> Option<&Expr> {
         Expr::AnyOp { left, .. } | Expr::AllOp { left, .. } => vec![left],
         _ => return None,
     };
-    operands.into_iter().map(|it| bare(it)).find(|it| {
+    operands.into_iter().map(|it| without_casts_to_text(it)).find(|it| {
         matches!(it, Expr::BinaryOp { op: Arrow | HashArrow, .. })
-            || as_call(it).is_some_and(|call| call.name == "jsonb_extract_path")
+            || as_call(it).is_some_and(|call| ["json_extract_path", "jsonb_extract_path"].contains(&call.name.as_str()))
     })
 }

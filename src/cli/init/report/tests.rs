@@ -130,6 +130,7 @@ fn a_report_that_gives_no_dashboard_is_refused_with_the_way_out() {
         ("select seller_id, paid_at, total from orders where code ~ 'ab$'", "padding of code"),
         ("select seller_id, paid_at, total from orders where concat(code, id) = 'ab1'", "padding of code"),
         ("select seller_id, paid_at, total from orders where status -> 'a' > '20'", "Take its text with ->>"),
+        ("select seller_id, paid_at, total from orders where (status -> 'a')::text = '1'", "Take its text with ->>"),
         ("select seller_id, paid_at, total from orders limit 10", "leave its limit out"),
         ("select seller_id, paid_at, total from orders where paid_at > now()", "the present time"),
         ("select seller_id, paid_at, total from orders where photo is null", "orders.photo cannot be captured"),

@@ -81,7 +81,7 @@ windows = ["hour", "day"]
 [[view]]
 name = "lines"
 owner = "seller_id"
-sql = """select o.seller_id, o.order_id, o.sold_at, o.currency, status, buyer_id, category, price, line
+sql = """select o.seller_id, o.order_id, o.sold_at, i.currency, status, buyer_id, category, price, line
 from orders o join items i on i.seller_id = o.seller_id and i.order_id = o.order_id
 join products p on p.product_id = i.product_id"""
 [[view]]

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// An owner that has been silent for longer does not hold the others at its commit.
 const SILENT_MS: i64 = 2_000;
+/// So long after the last listing, a new owner may take to get as far. After a restore it never does.
+const REPLAY_MS: i64 = 20_000;
 
 /// One table in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +92,13 @@ pub struct OwnerNews {
     pub view_first_day: Day,
     /// By table.
     pub doubts: Vec<Vec<Doubt>>,
+}
+
+impl OwnerNews {
+    /// Is this the listing of a new owner that still replays what its predecessor had listed?
+    pub fn is_ahead_of(&self, now_ms: i64, cursor: ListingCursor, as_of_ms: i64) -> bool {
+        cursor.tail != self.cursor.tail && as_of_ms < self.as_of_ms && (now_ms - self.heard_ms).abs() < REPLAY_MS
+    }
 }
 
 pub struct ArchiveFollower {
@@ -166,5 +175,29 @@ impl ArchiveFollower {
     /// About, in all partitions.
     pub fn table_rows(&self, table: usize) -> u64 {
         self.rows.iter().map(|tables| tables[table].rows()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_owner_that_is_behind_is_awaited_and_not_for_ever() {
+        let cursor = |epoch| ListingCursor { tail: Tip::new(epoch, 0), batches: 0, file_changes: 0 };
+        let news = OwnerNews {
+            heard_ms: 100_000,
+            cursor: cursor(1),
+            as_of_ms: 99_000,
+            commit: None,
+            shown: None,
+            view_tip: Tip::default(),
+            view_first_day: Day::MIN,
+            doubts: Vec::new(),
+        };
+        assert!(news.is_ahead_of(105_000, cursor(2), 5_000));
+        assert!(!news.is_ahead_of(105_000, cursor(2), 99_000));
+        assert!(!news.is_ahead_of(105_000, cursor(1), 98_000));
+        assert!(!news.is_ahead_of(100_000 + REPLAY_MS, cursor(2), 5_000));
     }
 }

@@ -170,6 +170,11 @@ impl<S: ViewStore> ViewMaintainer<S> {
         (0..self.limits.partitions).map(PartitionId).map(query).collect()
     }
 
+    /// Would it take sales out of the view that come back in a moment? Then it counts as no answer.
+    pub fn is_replay(&self, now_ms: i64, partition: PartitionId, listing: &PartitionListing) -> bool {
+        self.follower.news(partition).is_some_and(|news| news.is_ahead_of(now_ms, listing.cursor, listing.as_of_ms))
+    }
+
     /// For the answer to the partition's last query. An owner that gives none keeps its last listing.
     pub fn on_listing(&mut self, now_ms: i64, partition: PartitionId, listing: PartitionListing) -> Result<()> {
         self.states().try_for_each(|state| state.remove(partition, &listing))?;

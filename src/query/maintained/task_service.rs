@@ -250,6 +250,9 @@ impl<'a> ViewRun<'a> {
         self.troubles.owner = None;
         for (partition, answer) in join_all(queries.map(ask)).await {
             match answer {
+                Ok(listing) if maintainer.is_replay(self.parts.clock.now_ms(), partition, &listing) => {
+                    self.troubles.owner = Some(format!("partition {partition}: its new owner has not caught up yet"));
+                }
                 Ok(listing) => maintainer.on_listing(self.parts.clock.now_ms(), partition, listing)?,
                 Err(error) => self.troubles.owner = Some(format!("partition {partition}: {error}")),
             }

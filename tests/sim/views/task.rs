@@ -83,6 +83,9 @@ impl ViewTask {
         for (partition, query) in self.maintainer.queries(now_ms) {
             let owner = cluster.owner(partition);
             let Some(mut listing) = owner.listing(&query).ok().filter(|_| answers()) else { continue };
+            if self.maintainer.is_replay(now_ms, partition, &listing) {
+                continue;
+            }
             self.listed[usize::from(partition.0)] = witness(market, |origin, place, change| {
                 let is_undone =
                     origin == Origin::Database && listing.commit.is_some_and(|it| !feed::is_before(it.position, place));

@@ -24,6 +24,7 @@ WHOLE_SECONDS = 2.0
 SUBSCRIBERS = range(0, 60, 5)
 # A stream has an event at least every 15 s.
 SILENCE_SECONDS = 20
+VIEWS_SALES = "joined.cents"
 
 
 def access(seller: int) -> dict[str, str]:
@@ -44,6 +45,17 @@ def lack(status: int, dashboard: Json) -> str | None:
         if "problem" in tile or any(doubt["kind"] != "missing" for doubt in tile["quality"]["doubts"]):
             return f"tile {tile['index']}: {tile.get('problem') or tile['quality']}"
     return None
+
+
+def has_some_changes(cents: int, states: list[int]) -> bool:
+    """Is it the first state, with any of the changes that follow?"""
+    changes = [after - before for before, after in itertools.pairwise(states)]
+    above_least = cents - states[0] - sum(change for change in changes if change < 0)
+    # Each bit stands for one sum.
+    sums = 1
+    for change in changes:
+        sums |= sums << abs(change)
+    return above_least >= 0 and bool(sums >> above_least & 1)
 
 
 def unix_time(text: str) -> float:
@@ -117,13 +129,19 @@ class Sellers:
             self.compare_sales(seller, tile, dashboard["from"], dashboard["to"])
 
     def compare_sales(self, seller: int, tile: Json, first_day: str, last_day: str) -> None:
-        """It has all commits until its time. Of later ones it may lack a stretch (I1)."""
+        """It has all commits until its time. Of later ones it may lack a stretch (I1).
+
+        The view reads baskets from all partitions, and each of those may lack a stretch of its own.
+        """
         if "problem" in tile or not tile["quality"]["exact"]:
             return
         states = self.marketplace.states(seller, first_day, last_day, unix_time(tile["quality"]["as_of"]))
         cents, known = int(tile["sets"][0]["value"] or 0), set(states)
         holes = (to - start for start, to in itertools.combinations(states, 2))
-        if not any(cents + hole in known for hole in itertools.chain([0], holes)):
+        is_right = any(cents + hole in known for hole in itertools.chain([0], holes))
+        if not is_right and tile["measure"] == VIEWS_SALES and has_some_changes(cents, states):
+            self.counts["scattered"] += 1
+        elif not is_right:
             self.wrong.append(f"seller {seller} has one of {states[:20]}, and is shown from {first_day} on {tile}")
 
     def subscribe(self, seller: int) -> None:

@@ -200,8 +200,7 @@ impl SinkWriter {
     }
 
     /// More of `source` was counted. `at_ms`: when the change was made.
-    pub fn counted(&mut self, now_ms: i64, source: &SourceId, at_ms: Option<i64>) {
-        self.pacer.counted(now_ms);
+    pub fn counted(&mut self, source: &SourceId, at_ms: Option<i64>) {
         if !self.unannounced.contains(source) {
             self.unannounced.insert(source.clone());
         }

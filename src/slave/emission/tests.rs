@@ -344,7 +344,8 @@ fn emissions_get_their_share_of_the_time_and_an_idle_partition_has_a_heartbeat()
     owner.written(950, Ok(()));
     owner.emission.mark_dirty([key(0)]);
     let wants = |owner: &Owner, now_ms, as_of_ms| owner.emission.should_write(now_ms, &quality(as_of_ms), false);
-    owner.emission.counted(1_000, &SourceId::push("orders", 1), None);
+    owner.emission.counted(&SourceId::push("orders", 1), None);
+    owner.emission.pacer().counted(1_000);
     assert!(
         wants(&owner, 1_000, 1_000),
         "the first one has written every block, which happens once: the next does not wait for it"
@@ -354,7 +355,8 @@ fn emissions_get_their_share_of_the_time_and_an_idle_partition_has_a_heartbeat()
     owner.emission.add_cost(80_000);
     owner.written(1_100, Ok(()));
     owner.emission.mark_dirty([key(0)]);
-    owner.emission.counted(1_195, &SourceId::push("orders", 1), None);
+    owner.emission.counted(&SourceId::push("orders", 1), None);
+    owner.emission.pacer().counted(1_195);
     // Emissions took 100 ms of the thread lately, which may be half of the time, and rows keep coming.
     assert!(!wants(&owner, 1_199, 1_000) && wants(&owner, 1_200, 1_000));
     owner.emit(1_400);
@@ -396,7 +398,7 @@ fn a_withheld_state_writes_its_reason_and_no_block() {
 fn i6_requests_that_come_and_go_while_a_sink_is_away_are_not_announced_there() {
     let mut owner = Owner::new(5, 9, 0..2);
     for number in 0..1_000u128 {
-        owner.emission.counted(0, &SourceId::Request(number), None);
+        owner.emission.counted(&SourceId::Request(number), None);
         owner.emission.forget(&SourceId::Request(number));
     }
     owner.read_head(0, head(Tip::default(), Applied::default()));

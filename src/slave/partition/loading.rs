@@ -336,7 +336,11 @@ impl Partition {
                     // Direct appends have no watermark, so it is unknown since when their rows wait.
                     let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
                     let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);
-                    self.sinks.iter_mut().for_each(|sink| sink.counted(now_ms, &batch.header.source, since_ms));
+                    self.sinks.iter_mut().for_each(|sink| sink.counted(&batch.header.source, since_ms));
+                    // Heartbeats never pause, so they are no part of a load.
+                    if rows > 0 {
+                        self.sinks.iter_mut().for_each(|sink| sink.pacer().counted(now_ms));
+                    }
                     if is_live {
                         self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
                     }

@@ -175,6 +175,24 @@ fn write_all(partition: &mut Partition, now_ms: i64, input: Input) -> Option<Rec
 }
 
 #[test]
+fn hot_gets_the_end_of_a_load_without_its_pause_although_heartbeats_go_on() {
+    let mut partition = counting(0);
+    write_all(&mut partition, 2_000, Input::Push(chunk(1)));
+    write_all(&mut partition, 2_000, Input::CaughtUp { tip: tip(1), at_ms: 2_000 });
+    partition.sinks[SinkName::Hot as usize].pacer().give_way(Millis(10_000));
+    write_all(&mut partition, 2_020, Input::Push(chunk(2)));
+    let lacks_rows = |partition: &Partition| !partition.sinks[SinkName::Hot as usize].dirty().is_empty();
+    assert!(lacks_rows(&partition));
+    for number in 3..10 {
+        let mut heartbeat = sample::batch(&sample::catalog(), &SourceId::push("orders", 1), number - 1, &[]);
+        heartbeat.header.span.to = Position(number.into());
+        let chunk = Chunk { batches: vec![heartbeat], ..chunk(number) };
+        write_all(&mut partition, 2_010 + 5 * number as i64, Input::Push(chunk));
+    }
+    assert!(!lacks_rows(&partition));
+}
+
+#[test]
 fn i1_a_renewed_record_says_what_the_idle_owner_would_have_written() {
     let [mut resting, mut woken] = [(); 2].map(|()| {
         let mut partition = counting(0);

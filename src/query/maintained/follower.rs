@@ -95,9 +95,10 @@ pub struct OwnerNews {
 }
 
 impl OwnerNews {
-    /// Is this the listing of a new owner that still replays what its predecessor had listed?
-    pub fn is_ahead_of(&self, now_ms: i64, cursor: ListingCursor, as_of_ms: i64) -> bool {
-        cursor.tail != self.cursor.tail && as_of_ms < self.as_of_ms && (now_ms - self.heard_ms).abs() < REPLAY_MS
+    /// Is the listing that of a new owner, which is behind this news and may still catch up?
+    pub fn awaits(&self, now_ms: i64, listing: &PartitionListing) -> bool {
+        let is_new_owner = listing.cursor.tail != self.cursor.tail;
+        is_new_owner && listing.as_of_ms < self.as_of_ms && (now_ms - self.heard_ms).abs() < REPLAY_MS
     }
 }
 
@@ -175,29 +176,5 @@ impl ArchiveFollower {
     /// About, in all partitions.
     pub fn table_rows(&self, table: usize) -> u64 {
         self.rows.iter().map(|tables| tables[table].rows()).sum()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_new_owner_that_is_behind_is_awaited_and_not_for_ever() {
-        let cursor = |epoch| ListingCursor { tail: Tip::new(epoch, 0), batches: 0, file_changes: 0 };
-        let news = OwnerNews {
-            heard_ms: 100_000,
-            cursor: cursor(1),
-            as_of_ms: 99_000,
-            commit: None,
-            shown: None,
-            view_tip: Tip::default(),
-            view_first_day: Day::MIN,
-            doubts: Vec::new(),
-        };
-        assert!(news.is_ahead_of(105_000, cursor(2), 5_000));
-        assert!(!news.is_ahead_of(105_000, cursor(2), 99_000));
-        assert!(!news.is_ahead_of(105_000, cursor(1), 98_000));
-        assert!(!news.is_ahead_of(100_000 + REPLAY_MS, cursor(2), 5_000));
     }
 }

@@ -65,6 +65,14 @@ impl FilesToRead {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListingOutcome {
+    Followed,
+    /// A new owner has not counted all that its predecessor had. Following it would take rows out of the view, and put them back
+    /// seconds later.
+    OwnerAwaited,
+}
+
 /// For operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MaintenanceProgress {
@@ -170,18 +178,21 @@ impl<S: ViewStore> ViewMaintainer<S> {
         (0..self.limits.partitions).map(PartitionId).map(query).collect()
     }
 
-    /// Would it take sales out of the view that come back in a moment? Then it counts as no answer.
-    pub fn is_replay(&self, now_ms: i64, partition: PartitionId, listing: &PartitionListing) -> bool {
-        self.follower.news(partition).is_some_and(|news| news.is_ahead_of(now_ms, listing.cursor, listing.as_of_ms))
-    }
-
     /// For the answer to the partition's last query. An owner that gives none keeps its last listing.
-    pub fn on_listing(&mut self, now_ms: i64, partition: PartitionId, listing: PartitionListing) -> Result<()> {
+    pub fn on_listing(
+        &mut self,
+        now_ms: i64,
+        partition: PartitionId,
+        listing: PartitionListing,
+    ) -> Result<ListingOutcome> {
+        if self.follower.news(partition).is_some_and(|last| last.awaits(now_ms, &listing)) {
+            return Ok(ListingOutcome::OwnerAwaited);
+        }
         self.states().try_for_each(|state| state.remove(partition, &listing))?;
         for (table, difference) in self.follower.follow(now_ms, partition, listing)?.iter().enumerate() {
             self.states().for_each(|state| state.backlog.add(TablePart { table, partition }, difference));
         }
-        Ok(())
+        Ok(ListingOutcome::Followed)
     }
 
     pub fn due_files(&self) -> Option<FilesToRead> {

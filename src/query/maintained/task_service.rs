@@ -35,7 +35,7 @@ use tracing::{info, warn};
 use super::ViewLimits;
 use super::checkpoint_service::{self, ViewCheckpoint};
 use super::dataflow::Dataflow;
-use super::maintainer::{FilesToRead, MaintenanceProgress, ViewMaintainer};
+use super::maintainer::{FilesToRead, ListingOutcome, MaintenanceProgress, ViewMaintainer};
 use super::store_service::{DiskStore, StoreLimits, StoredRuns};
 use crate::read::deletions::DeletedKeys;
 
@@ -249,13 +249,14 @@ impl<'a> ViewRun<'a> {
         let ask = |(partition, query)| owners.read(ReadListing { partition, query }).map(move |it| (partition, it));
         self.troubles.owner = None;
         for (partition, answer) in join_all(queries.map(ask)).await {
-            match answer {
-                Ok(listing) if maintainer.is_replay(self.parts.clock.now_ms(), partition, &listing) => {
-                    self.troubles.owner = Some(format!("partition {partition}: its new owner has not caught up yet"));
-                }
-                Ok(listing) => maintainer.on_listing(self.parts.clock.now_ms(), partition, listing)?,
-                Err(error) => self.troubles.owner = Some(format!("partition {partition}: {error}")),
-            }
+            let trouble = match answer {
+                Ok(listing) => match maintainer.on_listing(self.parts.clock.now_ms(), partition, listing)? {
+                    ListingOutcome::Followed => continue,
+                    ListingOutcome::OwnerAwaited => "its new owner has not caught up yet".to_owned(),
+                },
+                Err(error) => error.to_string(),
+            };
+            self.troubles.owner = Some(format!("partition {partition}: {trouble}"));
         }
         Ok(())
     }

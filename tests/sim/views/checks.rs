@@ -10,7 +10,7 @@ use holdfast::model::commit::{Commit, ShownCommits};
 use holdfast::model::id::{Key, PartitionId, Tip};
 use holdfast::model::maintained_view::MaintainedView;
 use holdfast::tiers::archive::ArchivedRows;
-use holdfast::tiers::archive::listing::ListingQuery;
+use holdfast::tiers::archive::listing::{ListingQuery, PartitionListing};
 
 use super::cluster::Cluster;
 use super::feed;
@@ -57,11 +57,16 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
     })
 }
 
-/// The last batch of the view that counts in the partition.
-pub fn tip(cluster: &mut Cluster, partition: PartitionId) -> Option<Tip> {
+/// What the owner tells a task that knows nothing.
+pub fn whole_listing(cluster: &mut Cluster, partition: PartitionId) -> Option<PartitionListing> {
     let fingerprint = view(cluster).fingerprint();
     let query = ListingQuery { view: VIEW.into(), fingerprint, known: None, commit: None };
-    Some(cluster.owner(partition).listing(&query).ok()?.view_tip)
+    cluster.owner(partition).listing(&query).ok()
+}
+
+/// The last batch of the view that counts in the partition.
+pub fn tip(cluster: &mut Cluster, partition: PartitionId) -> Option<Tip> {
+    Some(whole_listing(cluster, partition)?.view_tip)
 }
 
 fn view(cluster: &Cluster) -> Arc<MaintainedView> {

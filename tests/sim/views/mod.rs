@@ -14,6 +14,8 @@ mod plain;
 mod run;
 mod task;
 
+use holdfast::model::id::PartitionId;
+
 use self::generator::SqlGenerator;
 use self::market::{Market, SELLERS, VIEW};
 use self::run::ViewRun;
@@ -85,6 +87,24 @@ fn v10_a_verification_corrects_what_a_damaged_index_has_caused() {
         corrected += run.task.corrected;
     }
     assert!(corrected > 0, "no damage has had an effect");
+}
+
+#[test]
+fn v2_a_view_goes_back_with_a_new_owner_only_once_that_has_had_20_seconds_to_catch_up() {
+    let (mut run, partition) = (ViewRun::new(0, None), PartitionId(0));
+    run.converge().unwrap();
+    // As from an owner that has begun with an old snapshot.
+    let old = checks::whole_listing(&mut run.cluster, partition).unwrap();
+    run.cluster.restart(partition);
+    run.change_unchecked(20);
+    run.converge().unwrap();
+    let maintainer = &mut run.task.maintainer;
+    let before = maintainer.progress();
+    maintainer.on_listing(run.now_ms + 19_000, partition, old.clone()).unwrap();
+    assert_eq!(maintainer.progress(), before);
+    maintainer.on_listing(run.now_ms + 20_000, partition, old.clone()).unwrap();
+    assert_eq!(maintainer.progress().as_of_ms, Some(old.as_of_ms));
+    assert!(Some(old.as_of_ms) < before.as_of_ms);
 }
 
 /// Do the rows of one seller in tables with an owner change what the plain query gives for another?

@@ -40,13 +40,13 @@ struct SentBatch {
 
 pub struct ViewRun {
     random: Random,
-    now_ms: i64,
+    pub now_ms: i64,
     bug: Option<ViewBug>,
     has_one_source: bool,
     limits: ViewLimits,
     market: Market,
     feed: Feed,
-    cluster: Cluster,
+    pub cluster: Cluster,
     pub task: ViewTask,
     /// One that was replaced, and does not know.
     zombie: Option<ViewTask>,

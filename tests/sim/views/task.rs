@@ -10,7 +10,7 @@ use holdfast::model::batch::Batch;
 use holdfast::model::id::{Key, PartitionId};
 use holdfast::query::maintained::ViewLimits;
 use holdfast::query::maintained::dataflow::Dataflow;
-use holdfast::query::maintained::maintainer::{SavedView, ViewMaintainer};
+use holdfast::query::maintained::maintainer::{ListingOutcome, SavedView, ViewMaintainer};
 use holdfast::tiers::archive::listing::PartitionListing;
 
 use super::ViewBug;
@@ -83,19 +83,18 @@ impl ViewTask {
         for (partition, query) in self.maintainer.queries(now_ms) {
             let owner = cluster.owner(partition);
             let Some(mut listing) = owner.listing(&query).ok().filter(|_| answers()) else { continue };
-            if self.maintainer.is_replay(now_ms, partition, &listing) {
-                continue;
-            }
-            self.listed[usize::from(partition.0)] = witness(market, |origin, place, change| {
+            let listed = witness(market, |origin, place, change| {
                 let is_undone =
                     origin == Origin::Database && listing.commit.is_some_and(|it| !feed::is_before(it.position, place));
                 change.partition() == partition
                     && feed::is_counted(&catalog, owner.applied(), place, change)
                     && !is_undone
             });
-            self.deleted_keys[usize::from(partition.0)] = cluster.deleted_keys.clone();
             self.bug.iter().for_each(|bug| spoil(*bug, &mut listing, now_ms));
-            self.maintainer.on_listing(now_ms, partition, listing)?;
+            if self.maintainer.on_listing(now_ms, partition, listing)? == ListingOutcome::Followed {
+                self.listed[usize::from(partition.0)] = listed;
+                self.deleted_keys[usize::from(partition.0)] = cluster.deleted_keys.clone();
+            }
         }
         Ok(())
     }

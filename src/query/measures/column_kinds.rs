@@ -79,7 +79,8 @@ impl Factors<usize> for SourceFactors<'_> {
 }
 
 pub fn risks_in(table: &MetricTable, stored: &StoredMoney<'_>) -> Vec<ColumnRisks> {
-    let (rows, catalog) = (&table.metric.table, stored.catalog);
+    let rows = &table.metric.table;
+    let catalog = stored.catalog;
     let of_rows = conversion_risks(&rows.schema, stored);
     let factors =
         SourceFactors { schema: &rows.schema, currency: catalog.money().currency_column(rows), risks: &of_rows };
@@ -117,7 +118,8 @@ fn inputs_of<'a>(aggregate: &Aggregate, rows: &'a Table) -> impl Iterator<Item =
 
 /// By the names and types of a table's columns.
 fn conversion_risks(schema: &Schema, stored: &StoredMoney<'_>) -> Vec<ColumnRisks> {
-    let (catalog, money) = (stored.catalog, stored.catalog.money());
+    let catalog = stored.catalog;
+    let money = catalog.money();
     let risks = |own: usize| {
         let field = schema.field(own);
         if money.currency_field(schema).is_none() || money.is_factor(field.name()) {

@@ -40,7 +40,8 @@ impl<'a> StoredMoney<'a> {
     }
 
     fn follow(&mut self, kept: &MaintainedView) {
-        let (catalog, money) = (&*kept.planned_with, kept.planned_with.money());
+        let catalog = &*kept.planned_with;
+        let money = catalog.money();
         let plan = view_plan(&kept.view, catalog).expect("its table was made of this plan");
         let kinds = derived_kinds(&plan, &guessed_kinds(&plan, catalog), catalog);
         let drops_currency = money.currency_column(&kept.table).is_none()

@@ -80,7 +80,8 @@ impl ViewTimes<'_> {
 
     /// A metric's windows are the cluster's.
     fn scan(&mut self, scan: &TableScan) {
-        let (table, fields) = (&scan.table.metric.table, scan.table.schema.fields());
+        let table = &scan.table.metric.table;
+        let fields = scan.table.schema.fields();
         for (column, field) in scan.columns.iter().zip(fields).filter(|(_, field)| is_time(field.data_type())) {
             if scan.table.is_of_rows() && is_stored_zone_free(table, field.name(), self.catalog) {
                 self.zone_free.insert(*column);

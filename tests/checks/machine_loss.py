@@ -211,7 +211,9 @@ class Run:
         changes += sum(map(len, self.marketplace.changes.values()))
         print(f"{changes:,} changes; {len(wrong)} wrong among {self.load.compared:,} exact answers, the dashboards,")
         print(f"  {counts['events']:,} events, {counts['consistent']:,} consistent answers and {len(newcomers)} alerts")
-        print(f"  {counts['scattered']:,} of the view's figures lacked several stretches after their as_of")
+        print(f"  {len(sellers.scattered):,} of the view's figures lacked several stretches after their as_of")
+        for figure in sellers.scattered[:10]:
+            print(f"    {figure}")
         asked, missed = max(1, len(sellers.seconds)), len(sellers.missed)
         print(f"{asked:,} dashboards: {100 - 100 * missed / asked:.3f} % whole within {WHOLE_SECONDS:.0f} s,", end=" ")
         print(f"{missed} not; {100 * counts['exact'] / asked:.2f} % exact; {counts['retried']:,} after a retry")

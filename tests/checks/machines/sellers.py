@@ -70,6 +70,8 @@ class Sellers:
         self.seconds: list[float] = []
         self.missed: list[str] = []
         self.wrong: list[str] = []
+        # Figures of the view that lack more than one stretch of the later changes.
+        self.scattered: list[str] = []
         # The last dashboard of each subscription.
         self.shown: dict[int, Json] = {}
 
@@ -140,7 +142,7 @@ class Sellers:
         holes = (to - start for start, to in itertools.combinations(states, 2))
         is_right = any(cents + hole in known for hole in itertools.chain([0], holes))
         if not is_right and tile["measure"] == VIEWS_SALES and has_some_changes(cents, states):
-            self.counts["scattered"] += 1
+            self.scattered.append(f"seller {seller} is shown {cents} as of {tile['quality']['as_of']}, of {states}")
         elif not is_right:
             self.wrong.append(f"seller {seller} has one of {states[:20]}, and is shown from {first_day} on {tile}")
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: one read of kv at a time.
 
-use holdfast_model::batch::Chunk;
+use holdfast_model::batch::{BatchHeader, Chunk};
 use holdfast_model::doubt::Doubt;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::GapNote;
@@ -332,18 +332,7 @@ impl Partition {
                 Ok(None) => {}
                 Ok(Some(rows)) => {
                     self.uncollected |= rows > 0 || generation.is_gt();
-                    self.closing.on_counted(rows);
-                    // Direct appends have no watermark, so it is unknown since when their rows wait.
-                    let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
-                    let since_ms = batch.header.time.watermark_ms().filter(|_| is_live);
-                    self.sinks.iter_mut().for_each(|sink| sink.counted(&batch.header.source, since_ms));
-                    // Heartbeats never pause, so they are no part of a load.
-                    if rows > 0 {
-                        self.sinks.iter_mut().for_each(|sink| sink.pacer().counted(now_ms));
-                    }
-                    if is_live {
-                        self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
-                    }
+                    self.on_counted(now_ms, &batch.header, rows);
                 }
             }
             if let Some(rows) = FirstRows::of_batch(&batch.header) {
@@ -367,6 +356,21 @@ impl Partition {
         self.snapshots.counted(chunk.batches.iter().map(|batch| batch.body.len()).sum());
         self.cursor.counted(chunk.id);
         true
+    }
+
+    fn on_counted(&mut self, now_ms: i64, header: &BatchHeader, rows: u64) {
+        self.closing.on_counted(rows);
+        // Direct appends have no watermark, so it is unknown since when their rows wait.
+        let is_live = rows > 0 && self.phase == PartitionPhase::Counting;
+        let since_ms = header.time.watermark_ms().filter(|_| is_live);
+        self.sinks.iter_mut().for_each(|sink| sink.counted(&header.source, since_ms));
+        // Heartbeats never pause, so they are no part of a load.
+        if rows > 0 {
+            self.sinks.iter_mut().for_each(|sink| sink.pacer().counted(now_ms));
+        }
+        if is_live {
+            self.sinks[SinkName::Cache as usize].quicken_heartbeat(now_ms);
+        }
     }
 
     fn trim_recent_rows(&mut self, now_ms: i64) {

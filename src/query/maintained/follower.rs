@@ -16,9 +16,9 @@ use holdfast_tiers::archive::listing::{ListedRows, ListingCursor, PartitionListi
 use serde::{Deserialize, Serialize};
 
 /// An owner that has been silent for longer does not hold the others at its commit.
-const SILENT_MS: i64 = 2_000;
+pub const SILENT_MS: i64 = 2_000;
 /// So long after the last listing, a new owner may take to get as far. After a restore it never does.
-const REPLAY_MS: i64 = 20_000;
+pub const REPLAY_MS: i64 = 20_000;
 
 /// One table in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

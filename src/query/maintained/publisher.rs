@@ -12,7 +12,7 @@ use holdfast_model::id::{Epoch, PartitionId, Tip};
 use holdfast_model::maintained_view::MaintainedView;
 use holdfast_model::view_batch::{ViewBatchStep, ViewQuality};
 
-use super::follower::OwnerNews;
+use super::follower::{OwnerNews, REPLAY_MS, SILENT_MS};
 use super::owed::{DueRows, OwedRows};
 use super::tally::LeftOutRows;
 
@@ -60,11 +60,13 @@ pub struct ViewPublisher {
     epoch: Epoch,
     /// By partition.
     sent: Vec<Option<SentStep>>,
+    /// When it could first have published, Unix milliseconds.
+    ready_ms: Option<i64>,
 }
 
 impl ViewPublisher {
     pub fn new(epoch: Epoch, partitions: u16) -> Self {
-        Self { epoch, sent: (0..partitions).map(|_| None).collect() }
+        Self { epoch, sent: (0..partitions).map(|_| None).collect(), ready_ms: None }
     }
 
     /// mq has taken the partition's last batch, or has failed.
@@ -74,6 +76,9 @@ impl ViewPublisher {
 
     pub fn batches(&mut self, now_ms: i64, state: &PublishedState<'_>) -> Result<Vec<(PartitionId, Batch)>> {
         let shared = SharedInputs::of(state);
+        if shared.as_ref().is_some_and(|shared| self.awaits_owners(now_ms, shared, state)) {
+            return Ok(Vec::new());
+        }
         let (mut ready, mut is_awaited) = (Vec::new(), false);
         for (partition, (sent, news)) in (0..).map(PartitionId).zip(self.sent.iter().zip(&state.news)) {
             match sent {
@@ -95,6 +100,14 @@ impl ViewPublisher {
             .into_iter()
             .map(|(partition, quality, _)| Ok((partition, self.batch(now_ms, state, partition, quality)?)))
             .collect()
+    }
+
+    /// A new task does not know how far its predecessor had come. An owner that is far behind the others is taken to replay.
+    fn awaits_owners(&mut self, now_ms: i64, shared: &SharedInputs, state: &PublishedState<'_>) -> bool {
+        let ready_ms = *self.ready_ms.get_or_insert(now_ms);
+        self.sent.iter().all(Option::is_none)
+            && (now_ms - ready_ms).abs() < REPLAY_MS
+            && state.news.iter().any(|news| news.as_of_ms - shared.as_of_ms > SILENT_MS)
     }
 
     fn batch(

@@ -21,6 +21,7 @@ use self::market::{Market, SELLERS, VIEW};
 use self::run::ViewRun;
 use crate::random::Random;
 use crate::seeds::from_environment;
+use crate::shop;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ViewBug {
@@ -105,6 +106,26 @@ fn v2_a_view_goes_back_with_a_new_owner_only_once_that_has_had_20_seconds_to_cat
     maintainer.on_listing(run.now_ms + 20_000, partition, old.clone()).unwrap();
     assert_eq!(maintainer.progress().as_of_ms, Some(old.as_of_ms));
     assert!(Some(old.as_of_ms) < before.as_of_ms);
+}
+
+#[test]
+fn v2_a_new_task_publishes_nothing_for_20_seconds_while_one_owner_is_far_behind() {
+    let has_shared_input = |run: &ViewRun| {
+        run.cluster.catalog.maintained_view(VIEW).unwrap().inputs.iter().any(|input| !input.has_owner())
+    };
+    let mut run = (0..).map(|seed| ViewRun::new(seed, None)).find(has_shared_input).unwrap();
+    run.converge().unwrap();
+    run.replace_task();
+    for partition in shop::partitions() {
+        let mut listing = checks::whole_listing(&mut run.cluster, partition).unwrap();
+        listing.as_of_ms -= if partition == PartitionId(0) { 120_000 } else { 0 };
+        run.task.maintainer.on_listing(run.now_ms, partition, listing).unwrap();
+    }
+    let mut random = Random::new(0);
+    let mut publishes = |after_ms| {
+        (0..100).any(|_| !run.task.work(&run.cluster, &mut random, run.now_ms + after_ms).unwrap().is_empty())
+    };
+    assert_eq!([0, 19_000, 20_000].map(&mut publishes), [false, false, true]);
 }
 
 /// Do the rows of one seller in tables with an owner change what the plain query gives for another?

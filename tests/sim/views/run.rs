@@ -165,7 +165,7 @@ impl ViewRun {
     }
 
     /// Gives the one that has run so far. Any checkpoint will do.
-    fn replace_task(&mut self) -> ViewTask {
+    pub fn replace_task(&mut self) -> ViewTask {
         let mut from = self.checkpoints.get(self.random.below(self.checkpoints.len())).cloned();
         if let (Some(from), Some(ViewBug::CheckpointOfTwoMoments)) = (&mut from, self.bug) {
             from.store = self.task.maintainer.store().clone();

@@ -41,8 +41,21 @@ impl TableSetup<'_> {
         self.own().is_some_and(|own| self.catalog.is_published(relation, own)) && self.check_kind(relation).is_ok()
     }
 
+    pub fn partitions_without_identity(&self) -> Vec<u32> {
+        let lacks_identity = |oid: &u32| {
+            let relation = &self.catalog.relations[oid];
+            relation.is_partition && relation.kind == 'r' && !relation.has_full_identity
+        };
+        self.trees.iter().flat_map(|tree| &tree.relations).copied().filter(lacks_identity).collect()
+    }
+
     pub fn check(&self) -> Result<(), BlockingError> {
-        let (reasons, statements): (Vec<_>, Vec<_>) = self.steps()?.into_iter().unzip();
+        self.check_but_for(&[])
+    }
+
+    /// `empty`: the oids of partitions that need no full identity yet, since they have no row to change.
+    pub fn check_but_for(&self, empty: &[u32]) -> Result<(), BlockingError> {
+        let (reasons, statements): (Vec<_>, Vec<_>) = self.steps(empty)?.into_iter().unzip();
         let Some(first) = reasons.first() else { return Ok(()) };
         // Behind a long query, an `alter table` would hold up all others.
         let remedy = format!("as the tables' owner, run `set lock_timeout = '2s'; {}`", statements.join(" "));
@@ -50,7 +63,7 @@ impl TableSetup<'_> {
     }
 
     /// What is wrong, each with its statement, in the order in which these are safe.
-    fn steps(&self) -> Result<Vec<(String, String)>, BlockingError> {
+    fn steps(&self, empty: &[u32]) -> Result<Vec<(String, String)>, BlockingError> {
         let (name, quoted, mut steps) = (self.publication, escape_identifier(self.publication), Vec::new());
         for (tree, relation) in self.relations() {
             self.check_kind(relation).and(self.check_columns(tree, relation)).and(self.check_others(relation))?;
@@ -61,7 +74,10 @@ impl TableSetup<'_> {
             let reason = format!("publication {name} lacks generated columns, so updates fail under a full identity");
             steps.push((reason, format!("alter publication {quoted} set {STORED_COLUMNS};")));
         }
-        for (_, relation) in self.relations().filter(|(_, it)| it.kind == 'r' && !it.has_full_identity) {
+        let used = self.trees.iter().flat_map(|tree| &tree.relations).filter(|oid| !empty.contains(oid));
+        for relation in
+            used.map(|oid| &self.catalog.relations[oid]).filter(|it| it.kind == 'r' && !it.has_full_identity)
+        {
             let statement = format!("alter table {} replica identity full;", qualified(&relation.name));
             steps.push((format!("{} does not log its old rows", relation.name), statement));
         }

@@ -18,6 +18,7 @@ use crate::pgoutput::catalog::{ServerCatalog, qualified};
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::other_log;
+use crate::pgoutput::setup::TableSetup;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::NameCase;
@@ -35,6 +36,21 @@ pub async fn catalog_of(
     connection.json(&ServerCatalog::query(tables.iter().flat_map(|it| &it.patterns))).await
 }
 
+/// Tools make partitions ahead of time, and those inherit no identity. That is an incident, and stops nothing until they have rows.
+pub async fn empty_without_identity(
+    connection: &mut PostgresConnection,
+    setup: &TableSetup<'_>,
+) -> Result<Vec<u32>, WorkError> {
+    let oids = setup.partitions_without_identity();
+    if oids.is_empty() {
+        return Ok(oids);
+    }
+    let query = format!(
+        "select coalesce(json_agg(part::int8), '[]') from unnest(array{oids:?}::oid[]) part where pg_relation_size(part) = 0"
+    );
+    connection.json(&query).await
+}
+
 impl PostgresSession {
     pub async fn examine(&mut self, tables: &[CapturedTable], purpose: FitFor) -> Result<(), WorkError> {
         let (catalog, mut trees) = (catalog_of(&mut self.connection, tables).await?, Vec::new());
@@ -47,7 +63,12 @@ impl PostgresSession {
             }
             trees.extend(TableTree::all(&catalog, captured)?);
         }
-        let mut wrong = Vec::from_iter(self.source.setup(&catalog, &trees).check().err());
+        let setup = self.source.setup(&catalog, &trees);
+        let empty = match purpose {
+            FitFor::FirstReading => Vec::new(),
+            FitFor::ReadingAgain | FitFor::Following => empty_without_identity(&mut self.connection, &setup).await?,
+        };
+        let mut wrong = Vec::from_iter(setup.check_but_for(&empty).err());
         if self.source.can_read && purpose != FitFor::Following {
             for tree in &trees {
                 wrong.extend(self.missing_right(&catalog, tree).await?);

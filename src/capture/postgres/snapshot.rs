@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{PostgresConnection, PostgresRefusal, unexpected, within};
 use super::server::PostgresFacts;
-use super::session::{PostgresSession, catalog_of};
+use super::session::{PostgresSession, catalog_of, empty_without_identity};
 use super::source::PostgresSource;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{DefinedTable, Resume};
@@ -48,17 +48,19 @@ pub struct PostgresSnapshot {
 }
 
 /// Ends the process once a statement has waited for it for a moment: sooner than the server looks for deadlocks.
+/// `create index concurrently` on any table waits for all older transactions, by their virtual ids.
 async fn give_way(mut connection: PostgresConnection, pid: u32) -> WorkError {
     let query = format!(
-        "select relation::regclass, pg_terminate_backend({pid}) from pg_locks \
-          where case when not granted and locktype = 'relation' and waitstart < clock_timestamp() - interval '300 ms' \
+        "select coalesce(relation::regclass::text, 'older transactions'), pg_terminate_backend({pid}) from pg_locks \
+          where case when not granted and locktype in ('relation', 'virtualxid') \
+                      and waitstart < clock_timestamp() - interval '300 ms' \
                      then {pid} = any (pg_blocking_pids(pid)) end limit 1"
     );
     loop {
         tokio::time::sleep(PROBE_EVERY).await;
         match connection.query(&query).await.as_deref() {
             Ok([]) => {}
-            Ok([table, ..]) => return WorkError::Failed(format!("it gave way to a statement that waits for {table}")),
+            Ok([what, ..]) => return WorkError::Failed(format!("it gave way to a statement that waits for {what}")),
             Err(error) => return error.clone(),
         }
     }
@@ -112,7 +114,7 @@ impl PostgresSnapshot {
         for captured in &tables {
             let found = TableTree::all(&catalog, captured)?;
             let setup = source.setup(&catalog, &found);
-            setup.check()?;
+            setup.check_but_for(&empty_without_identity(&mut connection, &setup).await?)?;
             fingerprints.insert(captured.table.name.to_string(), TableFingerprint::new(&setup, lsn));
             trees.push(found);
         }

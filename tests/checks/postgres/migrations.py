@@ -292,6 +292,19 @@ parked(
 )
 
 
+@case(PARTITIONED)
+def an_empty_partition_without_an_identity_stops_neither_a_reading_nor_a_restart(shop: Shop) -> None:
+    shop.start()
+    shop.run(partition(3) + "drop table orders_1")
+    shop.agrees()
+    shop.until_confirmed()
+    with shop.killed():
+        shop.run("insert into orders values (6, 2, 'new', 6)")
+    shop.agrees()
+    shop.reports("orders_3")
+    shop.run(full("orders_3") + partition(1) + full("orders_1"))
+
+
 @case(PARTITIONED, "unseen.a partition is counted and dropped beyond the checkpoint")
 def dropped_beyond_the_checkpoint(shop: Shop) -> None:
     shop.capture["save"] = "1h"

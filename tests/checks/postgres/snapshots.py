@@ -132,6 +132,16 @@ def a_verification_yields_to_a_migration(shop: Shop) -> None:
         migrates_beside_a_slow_reading(shop)
 
 
+@case(PLAIN + "create table users (email text);")
+def a_verification_yields_to_an_index_of_a_table_that_is_not_captured(shop: Shop) -> None:
+    barrier = shop.barrier()
+    shop.start()
+    with barrier.holding(at=READING) as reached:
+        shop.holdfast.request("POST", "/api/v1/sources/shop/verify")
+        shop.holdfast.until("the reading", reached.is_set)
+        shop.run("set lock_timeout = '8s'", "create index concurrently on users (email)")
+
+
 @case(PARTITIONED)
 def a_table_that_a_migration_has_locked_is_not_waited_for(shop: Shop) -> None:
     shop.start()

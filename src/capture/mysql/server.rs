@@ -219,8 +219,8 @@ pub fn advice(facts: &Facts, loose: &[String]) -> Vec<String> {
     if let [first, others @ ..] = loose {
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         advice.push(format!(
-            "the database ignores the case of letters in {first}{more}, and holdfast does not: use lower(…) in metrics if \
-             values differ in it"
+            "the database ignores the case of letters in {first}{more}, and a metric does not, unless it says lower(…) or \
+             collate"
         ));
     }
     advice

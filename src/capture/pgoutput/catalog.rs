@@ -139,6 +139,11 @@ impl ServerCatalog {
         std::iter::successors(self.types.get(&column.type_oid), |it| self.types.get(&it.base)).take(self.types.len())
     }
 
+    /// Of a domain, that of its base.
+    pub fn type_name(&self, column: &CatalogColumn) -> Option<&str> {
+        Some(&self.types_of(column).last()?.name)
+    }
+
     pub fn labels(&self, column: &CatalogColumn) -> Option<&[(String, String)]> {
         self.types_of(column).last()?.labels.as_deref()
     }

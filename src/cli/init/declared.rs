@@ -6,7 +6,7 @@ use holdfast_capture::rows::column_conversion::{ColumnConversion, DeclaredColumn
 use holdfast_model::schema::{ColumnType, MAX_COLUMN_PRECISION};
 
 use super::meaning;
-use super::survey::{SurveyedColumn, TableSurvey, UnwantedReason};
+use super::survey::{SourceType, SurveyedColumn, TableSurvey, UnwantedReason};
 
 /// Leaves room for a migration that widens an amount.
 const LEAST_PRECISION: u8 = 18;
@@ -32,7 +32,7 @@ pub fn declared(table: &str, columns: &[(DeclaredColumn, bool)], mut key: Vec<St
             may_be_null: *may_be_null,
             may_be_time,
             has_zone: declared.base() == "timestamp",
-            is_padded: declared.base() == "char",
+            source_type: SourceType::of_mysql(declared),
             is_bigint: declared.base() == "bigint",
             is_unwanted,
             is_narrowed: remark.is_some(),

@@ -19,7 +19,7 @@ use super::database::{CaptureAccess, ReportSession, SourceDatabase, failed};
 use super::declared::declared;
 use super::schema::{DeclaredReference, ShopSchema};
 use super::server_zone::ServerZone;
-use super::survey::TableSurvey;
+use super::survey::{SourceType, TableSurvey};
 use crate::failure::CommandFailure;
 use crate::ingest_file::listed;
 
@@ -66,7 +66,9 @@ fn survey(catalog: &ServerCatalog, table: &CatalogRelation, key: Vec<String>) ->
     let columns = Vec::from_iter(table.columns.iter().map(|column| (catalog.declared(column), !column.is_not_null)));
     let mut survey = declared(&table.name.table, &columns, key);
     for ((surveyed, column), (declared, _)) in survey.columns.iter_mut().zip(&table.columns).zip(&columns) {
+        surveyed.source_type = catalog.type_name(column).map_or(SourceType::Plain, SourceType::of_postgres);
         if let Some(labels) = catalog.labels(column) {
+            surveyed.source_type = SourceType::Enum;
             (surveyed.values, surveyed.has_all_values) = (labels.iter().map(|it| it.0.clone()).collect(), true);
         }
         match &*declared.sql_type {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: it holds facts. What they suggest is decided in `proposal`, for both alike.
 
+use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_model::schema::ColumnType;
 
 use super::meaning;
@@ -56,8 +57,7 @@ pub struct SurveyedColumn {
     pub is_bigint: bool,
     /// Its times are instants, which a session shows in its zone.
     pub has_zone: bool,
-    /// A `char(n)`, which is captured without its padding.
-    pub is_padded: bool,
+    pub source_type: SourceType,
     pub may_be_null: bool,
     /// Why it is left out, unless a flag names it.
     pub is_unwanted: Option<UnwantedReason>,
@@ -80,6 +80,56 @@ pub struct SurveyedColumn {
     pub hashes: Vec<u64>,
     /// What to know of it, if it is read.
     pub remark: Option<String>,
+}
+
+/// A type whose values its database treats otherwise than holdfast treats what it captures of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceType {
+    /// Any other.
+    Plain,
+    /// PostgreSQL's `varchar`.
+    Varying,
+    /// PostgreSQL's `char(n)`, which is captured without its padding.
+    Padded,
+    /// A `citext`.
+    Caseless,
+    /// Also MySQL's `set`.
+    Enum,
+    Uuid,
+    /// Its texts have the order of its values.
+    TimeOfDay,
+    /// Such as an `interval`. Other texts stand for the same value, and values have an order of their own.
+    Printed,
+    /// A float of 32 bits.
+    Real,
+    ZeroFilled,
+}
+
+impl SourceType {
+    /// By the server's own name of a type that is no enum and no domain.
+    pub fn of_postgres(type_name: &str) -> Self {
+        match type_name {
+            "varchar" => Self::Varying,
+            "bpchar" => Self::Padded,
+            "citext" => Self::Caseless,
+            "uuid" => Self::Uuid,
+            "time" => Self::TimeOfDay,
+            "timetz" | "interval" | "inet" | "cidr" | "macaddr" | "jsonb" | "bytea" => Self::Printed,
+            "float4" => Self::Real,
+            _ => Self::Plain,
+        }
+    }
+
+    pub fn of_mysql(declared: &DeclaredColumn) -> Self {
+        match declared.base() {
+            "enum" | "set" => Self::Enum,
+            "time" if declared.sql_type.contains('(') => Self::Printed,
+            "time" => Self::TimeOfDay,
+            "float" => Self::Real,
+            _ if declared.sql_type.ends_with("zerofill") => Self::ZeroFilled,
+            _ => Self::Plain,
+        }
+    }
 }
 
 /// The numbers that mean no sale.
@@ -106,7 +156,7 @@ impl SurveyedColumn {
             ticks_in_second: 1,
             is_bigint: false,
             has_zone: false,
-            is_padded: false,
+            source_type: SourceType::Plain,
             may_be_null: false,
             is_unwanted: None,
             is_spare: None,

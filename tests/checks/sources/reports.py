@@ -19,7 +19,8 @@ from tests.checks.sources.postgres import PASSWORD, Postgres
 
 # "…" stands for a quoted name.
 SCHEMA = [
-    'create table products (id int primary key, "sellerId" int not null, secret_key varchar(9), details {json})',
+    'create table products (id int primary key, "sellerId" int not null, secret_key varchar(9), details {json}, '
+    "origin char(6))",
     'create table "order" (id int primary key, state varchar(12), currency varchar(3) not null, "Paid at" {time})',
     "create table items (id int primary key, order_id int not null, product_id int, quantity int, cents int, "
     'rebate {fraction}, foreign key (order_id) references "order" (id) on delete cascade)',
@@ -82,6 +83,14 @@ OF_JSON = Report(
     {JOINED} group by 1, 2""",
     ["[measure.objects]", "[measure.contained]"],
 )
+OF_DIGITS_AND_SPACES = Report(
+    f"""select p."sellerId", date(o."Paid at"), sum(cents) as revenue,
+    count(*) filter (where p.details @> '{{"tax": 0.10}}') as taxed,
+    count(*) filter (where p.origin = o.state) as local_items,
+    sum(round(cents::float8 / 2)) as halves, sum((-quantity::float8 / 2)::bigint) as negative_halves
+    {JOINED} group by 1, 2""",
+    ["[measure.taxed]", "[measure.local_items]", "[measure.halves]", "[measure.negative_halves]"],
+)
 OF_COLLATIONS = Report(
     """with o as (select id, "Paid at", coalesce(state, 'new') as stage from "order" where left(state, 1) <> 'C')
     select date("Paid at") as day, stage, sum(cents) as revenue, sum(locate('P', stage) > 0) as paid_items
@@ -124,12 +133,14 @@ class Marketplace:
     def changes(self) -> list[str]:
         number, pick = self.dice.randrange, self.dice.choice
         day = f"2026-11-0{1 + number(5)}"
-        time, state = pick([f"'{day} {number(24)}:30:00'"] * 9 + ["null"]), pick(["paid", "Paid", "cancelled", "new"])
-        details = f"""'{{"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25], "sizes": {{"0": 1}}}}'"""
+        time = pick([f"'{day} {number(24)}:30:00'"] * 9 + ["null"])
+        state = pick(["paid", "Paid", "paid ", "cancelled", "new"])
+        tax = pick(["0.1", "0.100", "0.10000000000000000001", "[0.1]"])
+        details = f'"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25], "sizes": {{"0": 1}}, "tax": {tax}'
         item = f"{number(400)}, {number(30)}, {number(10)}, {number(4)}, {number(5000)}, 0.{number(3)}"
         order = self.in_dialect('"order"')
         return [
-            f"insert into products values ({number(9)}, {number(4)}, 'made-up', {details})",
+            f"insert into products values ({number(9)}, {number(4)}, 'made-up', '{{{details}}}', 'paid')",
             f"insert into {order} values ({number(30)}, '{state}', '{pick(['EUR', 'JPY'])}', {time})",
             *[f"insert into items values ({item})"] * 4,
             f"insert into payouts values ({number(4)}, '{day}', {number(5)})",
@@ -177,6 +188,12 @@ def check_report(shop: Marketplace, binary: str, report: Report, file: Path) -> 
 
 def check_guess(shop: Marketplace, binary: str, file: Path) -> None:
     """The seller is on the product, and the time on the order."""
+    # The edited query below lacks these sales.
+    shop.database.sql("insert into products values (1000, 1, null, null, null)")
+    for day in 2, 3:
+        order = f"""insert into "order" values ({1000 + day}, 'new', 'EUR', '2026-11-0{day} 12:00:00')"""
+        item = f"insert into items values ({1000 + day}, {1000 + day}, 1000, 2, 500, 0)"
+        shop.database.sql(shop.in_dialect(order), item)
     with shop.running(binary, "--amount", "quantity * cents") as (holdfast, said):
         if "unsure: rows count whose" not in said or "Unconfirmed" not in holdfast.config.read_text():
             raise FailureError(f"new orders count, and it does not say so: {said}")
@@ -199,7 +216,7 @@ def main() -> None:
         is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
         with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
             shop = Marketplace(database)
-            own = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON] if is_postgres else [OF_MYSQL, OF_COLLATIONS]
+            own = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON, OF_DIGITS_AND_SPACES] if is_postgres else [OF_MYSQL, OF_COLLATIONS]
             for report in OF_BOTH + own:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)

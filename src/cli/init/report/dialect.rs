@@ -11,19 +11,19 @@ use holdfast_model::schema::MAX_COLUMN_PRECISION;
 use holdfast_model::window::Calendar;
 use holdfast_query::mysql::{ConnectionFacts, translated};
 use sqlparser::ast::{
-    BinaryOperator, DataType, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, JoinOperator, ObjectName, Query,
-    Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
+    Array, BinaryOperator, DataType, Distinct, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, JoinOperator,
+    ObjectName, Query, Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
 };
 
 use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
-use super::syntax::{as_call, as_column, as_number, as_text, bare, call, cast, in_lines, text};
-use super::{OwnNames, Report, json, padding};
+use super::quotients::RoundedQuotients;
+use super::source_types::SourceTypes;
+use super::syntax::{as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, text};
+use super::{OwnNames, Report, json, padding, times};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
-/// MySQL gives a quotient four more digits than its dividend has.
-const MYSQL_QUOTIENT_SCALE: f64 = 10_000.0;
 
 struct Rewriter<'a> {
     scope: &'a ReportScope<'a>,
@@ -41,6 +41,11 @@ impl VisitorMut for Rewriter<'_> {
     /// Why holdfast would compute something else.
     type Break = String;
 
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<String> {
+        self.remarks.extend(padding::union_remarks(query, self.scope));
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<String> {
         if let TableFactor::Table { name, index_hints, .. } = factor {
             name.0.drain(..name.0.len() - 1);
@@ -50,6 +55,17 @@ impl VisitorMut for Rewriter<'_> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<String> {
+        if matches!(select.distinct, Some(Distinct::On(_))) {
+            return ControlFlow::Break(
+                "in place of `distinct on`, select row_number() over (partition by … order by …) in a subquery, and \
+                 keep the rows where it is 1"
+                    .into(),
+            );
+        }
+        let conditions: Vec<&Expr> = select.selection.iter().chain(&select.having).collect();
+        if let Some(reason) = (SourceTypes { scope: self.scope, server: self.server }).enum_refusal(&conditions) {
+            return ControlFlow::Break(reason);
+        }
         // A column that gets a collation would lose its name.
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) = item
@@ -68,33 +84,19 @@ impl VisitorMut for Rewriter<'_> {
         let mut names = used
             .flat_map(|on| if let JoinConstraint::Using(names) = on { &names[..] } else { &[] })
             .filter_map(|it| it.0.last()?.as_ident());
-        match names.find(|name| self.collation(&Expr::Identifier((*name).clone())).is_some()) {
+        let has_rules = |name: &&Ident| {
+            padding::is_mixed(name, self.scope) || self.collation(&Expr::Identifier((*name).clone())).is_some()
+        };
+        match names.find(has_rules) {
             Some(name) => ControlFlow::Break(format!(
-                "write `on` in place of `using ({name})`, so that the join keeps its collation"
+                "write `on` in place of `using ({name})`, so that the join compares its texts as the database does"
             )),
             None => ControlFlow::Continue(()),
         }
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
-        if self.server != SourceKind::Postgres {
-            if let Expr::BinaryOp { op: BinaryOperator::Divide, right, .. } = &*expr {
-                self.note_rounded_quotient(expr, right);
-            }
-            return ControlFlow::Continue(());
-        }
-        if let Some(padded) = padding::seen_by(expr, self.scope) {
-            return ControlFlow::Break(format!(
-                "{expr} sees the padding of {padded}, which holdfast lacks. Cast it to text, and the database ignores it, too"
-            ));
-        }
-        if let Some(value) = json::compared_value(expr) {
-            return ControlFlow::Break(format!(
-                "{expr} compares the JSON value {value}. Take its text with ->> or #>>, and cast that if it is a number"
-            ));
-        }
-        padding::trim_constants(expr, self.scope);
-        ControlFlow::Continue(())
+        self.prepare(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<String> {
@@ -102,9 +104,8 @@ impl VisitorMut for Rewriter<'_> {
             parts.drain(..parts.len().saturating_sub(2));
         }
         if self.server != SourceKind::Postgres {
-            return self.of_mysql(expr);
-        }
-        if let Some(new) = self.of_postgres(expr) {
+            self.of_mysql(expr);
+        } else if let Some(new) = self.of_postgres(expr) {
             *expr = new;
         }
         ControlFlow::Continue(())
@@ -112,8 +113,30 @@ impl VisitorMut for Rewriter<'_> {
 }
 
 impl Rewriter<'_> {
+    /// For what depends on the types of its operands, which are still as they were written.
+    fn prepare(&mut self, expr: &mut Expr) -> Result<(), String> {
+        expand_array_constant(expr);
+        let types = SourceTypes { scope: self.scope, server: self.server };
+        types.refusal(expr).map_or(Ok(()), Err)?;
+        self.remarks.extend(types.remark(expr));
+        self.remarks.extend(RoundedQuotients { scope: self.scope, server: self.server }.remark(expr));
+        if self.server != SourceKind::Postgres {
+            self.remarks.extend(times::zero_dates(expr, self.scope));
+            return times::digits_refusal(expr, self.scope).map_or(Ok(()), Err);
+        }
+        if let Some(padded) = padding::seen_by(expr, self.scope) {
+            return Err(format!(
+                "{expr} sees the padding of {padded}, which holdfast lacks. Cast it to text, and the database ignores it, too"
+            ));
+        }
+        json::refusal(expr).or_else(|| times::printed_refusal(expr, self.scope)).map_or(Ok(()), Err)?;
+        self.remarks.extend(times::fraction_remark(expr));
+        self.remarks.extend(padding::trim_partners(expr, self.scope));
+        times::convert_zones(expr, self.scope)
+    }
+
     /// A view with an owner compares bytes. But a value that names a collation keeps it, through functions and subqueries.
-    fn of_mysql(&mut self, expr: &mut Expr) -> ControlFlow<String> {
+    fn of_mysql(&mut self, expr: &mut Expr) {
         match expr {
             Expr::Value(value) => {
                 if let Value::DoubleQuotedString(text) = &mut value.value {
@@ -130,20 +153,8 @@ impl Rewriter<'_> {
             Expr::Collate { expr: inner, .. } if matches!(**inner, Expr::Collate { .. }) => {
                 **inner = bare(inner).clone()
             }
-            Expr::BinaryOp { left, right, .. } => {
-                for (one, other) in [(&left, &right), (&right, &left)] {
-                    let is_enum = self.scope.column(one).is_some_and(|found| found.column.has_all_values);
-                    if is_enum && self.scope.kind(other).is_some_and(ValueKind::is_number) {
-                        return ControlFlow::Break(format!(
-                            "{} is an enum: use its labels, not its numbers",
-                            bare(one)
-                        ));
-                    }
-                }
-            }
             _ => {}
         }
-        ControlFlow::Continue(())
     }
 
     /// Of a column, if it ignores case.
@@ -159,19 +170,6 @@ impl Rewriter<'_> {
         name.parse::<Collation>().inspect_err(unknown).ok()
     }
 
-    /// MySQL's sum of quotients depends on how the server happens to group them.
-    fn note_rounded_quotient(&mut self, quotient: &Expr, divisor: &Expr) {
-        let divides_evenly = as_number(divisor)
-            .and_then(|digits| digits.parse::<f64>().ok())
-            .is_some_and(|divisor| (MYSQL_QUOTIENT_SCALE / divisor).fract() == 0.0);
-        if !divides_evenly && !has_aggregate(quotient) && self.scope.kind(quotient) != Some(ValueKind::Double) {
-            self.remarks.push(format!(
-                "{quotient} keeps 16 digits after the point. The database may round it in each row, and then its sums \
-                 differ; round(…, 4) of it is the same in both"
-            ));
-        }
-    }
-
     fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {
         use BinaryOperator::{AtArrow, Divide, Eq, NotEq};
         if let Some(extraction) = json::extraction(expr) {
@@ -184,15 +182,13 @@ impl Rewriter<'_> {
             }
             Expr::BinaryOp { left, op: AtArrow, right } => {
                 let found = json::containment(left, right);
-                let remark =
-                    || format!("@> {right} also finds its values in an array within an array; the database does not");
+                let remark = || {
+                    format!(
+                        "@> {right} also finds its values in an array within an array, and numbers that differ only after 15 digits; the database does not"
+                    )
+                };
                 self.remarks.extend(found.may_find_more.then(remark));
                 Some(found.condition)
-            }
-            Expr::AtTimeZone { timestamp, time_zone: to } => {
-                let Expr::AtTimeZone { timestamp, time_zone: from } = bare(timestamp) else { return None };
-                self.scope.column(timestamp).filter(|found| !found.column.has_zone)?;
-                Some(call("convert_tz", [timestamp, from, to].map(|argument| *argument.clone())))
             }
             Expr::AnyOp { left, compare_op: Eq, right, .. } => in_list(left, right, false),
             Expr::AllOp { left, compare_op: NotEq, right } => in_list(left, right, true),
@@ -205,6 +201,7 @@ impl Rewriter<'_> {
                         "concat_ws",
                         [text("")].into_iter().chain(found.arguments.iter().map(|it| (*it).clone())),
                     )),
+                    "round" if rest.is_empty() => self.rounded_to_even(first),
                     "to_timestamp" if rest.is_empty() => Some(call("from_unixtime", [(*first).clone()])),
                     _ => None,
                 }
@@ -227,8 +224,26 @@ impl Rewriter<'_> {
         Some(cast(call("trunc", [quotient.clone()]), kind))
     }
 
+    /// As PostgreSQL rounds a double. `None`: holdfast's own rounding stays.
+    fn rounded_to_even(&mut self, value: &Expr) -> Option<Expr> {
+        use BinaryOperator::{Divide, Eq, Minus, Multiply};
+        self.scope.kind(value).filter(|kind| *kind == ValueKind::Double)?;
+        // Within a choice, a total would not be known to add up over days.
+        if has_aggregate(value) {
+            self.remarks.push(format!("a half of {value} is rounded away from zero; the database rounds it to even"));
+            return None;
+        }
+        let value = Expr::Nested(Box::new(value.clone()));
+        let fraction = call("abs", [binary(value.clone(), Minus, call("trunc", [value.clone()]))]);
+        let even = binary(number("2"), Multiply, call("round", [binary(value.clone(), Divide, number("2"))]));
+        Some(call("if", [binary(fraction, Eq, number("0.5")), even, call("round", [value])]))
+    }
+
     fn cast(&mut self, expr: &Expr, data_type: &DataType) -> Option<Expr> {
         let decimal = |scale| DataType::Decimal(ExactNumberInfo::PrecisionAndScale(MAX_COLUMN_PRECISION.into(), scale));
+        let is_whole = ValueKind::of_type(data_type).is_some_and(ValueKind::is_whole);
+        let rounded = if is_whole { self.rounded_to_even(expr) } else { None };
+        let expr = rounded.as_ref().unwrap_or(expr);
         let kind = match (data_type, ValueKind::of_type(data_type)) {
             (DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None), _) => {
                 match self.scope.kind(expr) {
@@ -256,10 +271,23 @@ impl Rewriter<'_> {
             // An enum.
             (DataType::Custom(..), None) | (DataType::Uuid | DataType::JSON | DataType::JSONB, _) => DataType::Text,
             (_, Some(ValueKind::Int)) => DataType::Int(None),
+            (_, Some(ValueKind::BigInt)) => DataType::BigInt(None),
             (_, Some(ValueKind::Double)) => DataType::DoublePrecision,
             _ => return None,
         };
         Some(cast(expr.clone(), kind))
+    }
+}
+
+/// Writes `any('{a,b}')` as `any(array['a', 'b'])`, if its items are plain words.
+fn expand_array_constant(expr: &mut Expr) {
+    let (Expr::AnyOp { right, .. } | Expr::AllOp { right, .. }) = expr else { return };
+    let Some(items) = as_text(right).and_then(|it| it.strip_prefix('{')?.strip_suffix('}')) else { return };
+    let items: Vec<&str> = items.split(',').map(str::trim).collect();
+    let is_word =
+        |item: &&str| !item.is_empty() && !item.contains(['"', '\\', '{', '}']) && !item.eq_ignore_ascii_case("null");
+    if items.iter().all(is_word) {
+        **right = Expr::Array(Array { elem: items.into_iter().map(text).collect(), named: true });
     }
 }
 

@@ -11,7 +11,7 @@ use super::syntax::{PlainCall, any_part, as_call, as_number, bare, number};
 
 const AGGREGATES: [&str; 5] = ["sum", "count", "avg", "min", "max"];
 /// Rounding to so many digits or more is left to whoever shows the value.
-const CENT_DIGITS: i64 = 2;
+pub const CENT_DIGITS: i64 = 2;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct KeptAggregate {
@@ -42,10 +42,10 @@ pub fn adds_up(expr: &Expr) -> bool {
         Expr::BinaryOp { left, op: Plus | Minus, right } => adds_up(left) && adds_up(right),
         Expr::BinaryOp { left, op: Multiply, right } if !has_aggregate(left) => adds_up(right),
         Expr::BinaryOp { left, op: Multiply | Divide | MyIntegerDivide, right } => adds_up(left) && !has_aggregate(right),
-        Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => adds_up(expr),
+        Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } | Expr::Floor { expr, .. } => adds_up(expr),
         _ => as_call(expr).filter(|call| call.function.over.is_none()).is_some_and(|call| match call.name.as_str() {
             "sum" | "count" => matches!(&call.function.args, FunctionArguments::List(list) if list.duplicate_treatment != Some(DuplicateTreatment::Distinct)),
-            "coalesce" | "ifnull" | "nullif" | "round" | "trunc" | "truncate" | "floor" => call.arguments.first().is_some_and(|it| adds_up(it)),
+            "coalesce" | "ifnull" | "nullif" | "round" | "trunc" | "truncate" => call.arguments.first().is_some_and(|it| adds_up(it)),
             _ => false,
         }),
     }

@@ -2,15 +2,18 @@
 //!
 //! Invariant: a JSON value is never compared as a text.
 
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
 use super::kinds::ValueKind;
-use super::syntax::{as_call, as_number, as_text, bare, call, text};
+use super::syntax::{as_call, as_number, as_text, bare, binary, call, text};
 
 /// A `@>` as a condition.
 pub struct JsonContainment {
     pub condition: Expr,
-    /// It is true, too, where the document has a wanted value in an array within an array.
+    /// It is true, too, where the document has a wanted value in an array within an array, or a number that is the same double.
     pub may_find_more: bool,
 }
 
@@ -121,30 +124,63 @@ pub fn extraction(expr: &Expr) -> Option<Expr> {
     }
 }
 
-/// `json_contains` also looks into an array where a single value is wanted, so the condition rules that out.
+/// Why holdfast would compute something else, or nothing.
+pub fn refusal(expr: &Expr) -> Option<String> {
+    use BinaryOperator::{Arrow, HashArrow, HashLongArrow, LongArrow, Question, QuestionAnd, QuestionPipe};
+    match expr {
+        Expr::BinaryOp { op: Arrow | LongArrow | HashArrow | HashLongArrow, .. } if extraction(expr).is_none() => {
+            Some(format!("the path of {expr} must be a constant, and the only index from an array's end is -1"))
+        }
+        Expr::BinaryOp { left, op: op @ (Question | QuestionAnd | QuestionPipe), .. } => {
+            Some(format!("holdfast lacks the operator {op}. For a key of an object, write {left} -> 'KEY' is not null"))
+        }
+        _ => compared_value(expr).map(|value| {
+            format!(
+                "{expr} compares the JSON value {value}. Take its text with ->> or #>>, and cast that if it is a number"
+            )
+        }),
+    }
+}
+
+/// `json_contains` also looks into an array where a single value is wanted, and compares numbers as doubles. The condition rules out both.
 pub fn containment(document: &Expr, wanted: &Expr) -> JsonContainment {
     let mut found =
         JsonContainment { condition: call("json_contains", [document.clone(), wanted.clone()]), may_find_more: true };
-    let constant = as_text(wanted).and_then(|it| serde_json::from_str::<serde_json::Value>(it).ok());
-    let Some(object) = constant.filter(serde_json::Value::is_object) else { return found };
+    let Some(object) = as_text(wanted).filter(|it| members(it).is_some()) else { return found };
     found.may_find_more = false;
-    let mut rest = vec![(String::new(), &object)];
+    let mut rest = vec![(String::new(), object)];
     while let Some((steps, value)) = rest.pop() {
-        if value.is_array() {
+        let is_number = value.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+        if value.starts_with('[') || is_number && value.contains(['e', 'E']) {
             found.may_find_more = true;
             continue;
         }
-        let kind = call("json_type", [value_at(document, &steps)]);
-        found.condition =
-            binary(found.condition, BinaryOperator::And, binary(kind, BinaryOperator::NotEq, text("ARRAY")));
-        rest.extend(value.as_object().into_iter().flatten().map(|(key, it)| (steps.clone() + &key_step(key), it)));
+        let other = if is_number {
+            let digits = call("json_unquote", [value_at(document, &steps)]);
+            call("regexp_like", [digits, text(&same_digits(value))])
+        } else {
+            binary(call("json_type", [value_at(document, &steps)]), BinaryOperator::NotEq, text("ARRAY"))
+        };
+        found.condition = binary(found.condition, BinaryOperator::And, other);
+        rest.extend(members(value).into_iter().flatten().map(|(key, it)| (steps.clone() + &key_step(&key), it.get())));
     }
     found.condition = Expr::Nested(Box::new(found.condition));
     found
 }
 
-fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
+/// `None`: it is no object.
+fn members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
+    serde_json::from_str(json).ok()
+}
+
+/// A pattern for the spellings of a number. Its sign is left to `json_contains`, and so is an exponent, which no `jsonb` has.
+fn same_digits(number: &str) -> String {
+    let digits = number.trim_start_matches('-');
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    match fraction.trim_end_matches('0') {
+        "" => format!("^-?({whole}([.]0+)?$|[0-9.]+[eE])"),
+        fraction => format!("^-?({whole}[.]{fraction}0*$|[0-9.]+[eE])"),
+    }
 }
 
 fn without_casts_to_text(expr: &Expr) -> &Expr {
@@ -157,7 +193,7 @@ fn without_casts_to_text(expr: &Expr) -> &Expr {
 }
 
 /// The operand of a comparison that is a JSON value. PostgreSQL compares those by their types and numbers.
-pub fn compared_value(expr: &Expr) -> Option<&Expr> {
+fn compared_value(expr: &Expr) -> Option<&Expr> {
     use BinaryOperator::{Arrow, Eq, Gt, GtEq, HashArrow, Lt, LtEq, NotEq};
     let operands = match expr {
         Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right }

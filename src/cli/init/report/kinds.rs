@@ -5,14 +5,16 @@
 use std::ops::ControlFlow;
 
 use holdfast_model::schema::ColumnType;
-use sqlparser::ast::{BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, Value, Visit, Visitor};
+use sqlparser::ast::{
+    BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, Value, Visit, Visitor,
+};
 
-use super::syntax::{as_call, as_column, bare};
+use super::syntax::{as_call, as_column, as_value, bare};
 use super::{OwnNames, ReadTable, Report, named_table};
-use crate::init::survey::SurveyedColumn;
+use crate::init::survey::{SourceType, SurveyedColumn};
 
 /// An alias may stand for itself, as in `sum(total) as total`.
-const MOST_ALIASES: usize = 8;
+pub const MOST_ALIASES: usize = 8;
 /// These functions give one of their arguments' values.
 const KEEP_TYPE: [&str; 10] =
     ["coalesce", "nullif", "greatest", "least", "min", "max", "lag", "lead", "first_value", "last_value"];
@@ -34,6 +36,10 @@ pub enum ValueKind {
 impl ValueKind {
     pub fn is_whole(self) -> bool {
         self <= Self::BigInt
+    }
+
+    pub fn is_exact(self) -> bool {
+        self <= Self::Decimal
     }
 
     pub fn is_number(self) -> bool {
@@ -196,13 +202,76 @@ impl<'a> ReportScope<'a> {
     }
 
     /// The selected values that a name may mean. `aliases`: so many more may be followed.
-    fn aliased(&self, expr: &Expr, aliases: usize) -> Vec<&Expr> {
+    pub fn aliased(&self, expr: &Expr, aliases: usize) -> Vec<&Expr> {
         let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
         let is_of_table =
             qualifier.is_some_and(|it| self.qualifiers.iter().any(|known| known.0.eq_ignore_ascii_case(&it.value)));
         let may_be_alias = aliases > 0 && !is_of_table && (qualifier.is_some() || self.columns(expr).is_empty());
         let meant = self.aliases.iter().filter(|it| may_be_alias && it.0.eq_ignore_ascii_case(&name.value));
         meant.map(|(_, value)| value).collect()
+    }
+
+    /// `None`: it may have one of several.
+    pub fn source_type(&self, expr: &Expr) -> Option<SourceType> {
+        self.source_type_within(expr, MOST_ALIASES)
+    }
+
+    fn source_type_within(&self, expr: &Expr, aliases: usize) -> Option<SourceType> {
+        // A constant takes the type of the others.
+        let of_choices = |choices: Vec<&Expr>| {
+            agreed(
+                choices.into_iter().filter(|it| as_value(it).is_none()).map(|it| self.source_type_within(it, aliases)),
+            )
+        };
+        match bare(expr) {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(expr, aliases)[..] {
+                [] => agreed(self.columns(expr).iter().map(|found| Some(found.column.source_type))),
+                aliased => agreed(aliased.iter().map(|value| self.source_type_within(value, aliases - 1))),
+            },
+            Expr::Cast { data_type: DataType::Varchar(_) | DataType::CharacterVarying(_), .. } => {
+                Some(SourceType::Varying)
+            }
+            Expr::Cast { data_type: DataType::Uuid, .. } => Some(SourceType::Uuid),
+            Expr::Case { conditions, else_result, .. } => {
+                of_choices(conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect())
+            }
+            _ => match as_call(expr).filter(|call| KEEP_TYPE.contains(&call.name.as_str())) {
+                Some(call) => of_choices(call.arguments),
+                None => Some(SourceType::Plain),
+            },
+        }
+    }
+
+    /// Is it a `timestamptz` in PostgreSQL? `None`: that is not known.
+    pub fn has_zone(&self, time: &Expr) -> Option<bool> {
+        self.has_zone_within(time, MOST_ALIASES)
+    }
+
+    fn has_zone_within(&self, time: &Expr, aliases: usize) -> Option<bool> {
+        let has_zone = |part: &Expr| self.has_zone_within(part, aliases);
+        let of_choices = |all: Vec<&Expr>| agreed(all.into_iter().filter(|it| as_value(it).is_none()).map(has_zone));
+        match bare(time) {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(time, aliases)[..] {
+                [] => agreed(self.columns(time).iter().map(|found| {
+                    (ValueKind::of_column(found.column) == Some(ValueKind::Timestamp)).then_some(found.column.has_zone)
+                })),
+                aliased => agreed(aliased.iter().map(|value| self.has_zone_within(value, aliases - 1))),
+            },
+            Expr::Cast { data_type: DataType::Timestamp(_, zone), .. } => {
+                Some(matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone))
+            }
+            Expr::AtTimeZone { timestamp, .. } => has_zone(timestamp).map(|had_one| !had_one),
+            Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, .. } => has_zone(left),
+            Expr::Case { conditions, else_result, .. } => {
+                of_choices(conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect())
+            }
+            _ => as_call(time).and_then(|call| match (call.name.as_str(), &call.arguments[..]) {
+                ("to_timestamp", _) => Some(true),
+                ("date_trunc", [_, time]) => has_zone(time),
+                (name, _) if KEEP_TYPE.contains(&name) => of_choices(call.arguments.clone()),
+                _ => None,
+            }),
+        }
     }
 
     /// May its type be `char(n)`?
@@ -214,7 +283,7 @@ impl<'a> ReportScope<'a> {
         let is_padded = |part: &Expr| self.is_padded_within(part, aliases);
         match bare(expr) {
             Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(expr, aliases)[..] {
-                [] => self.columns(expr).iter().any(|found| found.column.is_padded),
+                [] => self.columns(expr).iter().any(|found| found.column.source_type == SourceType::Padded),
                 aliased => aliased.iter().any(|value| self.is_padded_within(value, aliases - 1)),
             },
             Expr::Case { conditions, else_result, .. } => {

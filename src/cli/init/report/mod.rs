@@ -14,11 +14,15 @@ mod formula;
 mod json;
 mod kinds;
 mod nulls;
+mod operands;
 mod padding;
+mod quotients;
 pub mod shape;
+mod source_types;
 mod syntax;
 #[cfg(test)]
 mod tests;
+mod times;
 
 use std::ops::ControlFlow;
 

@@ -48,14 +48,13 @@ impl<'a> RequiredTables<'a> {
 
     /// The parts of this value that may be null, and then make the whole of a sum or a difference null.
     pub fn added_nulls<'e>(&self, value: &'e Expr) -> Vec<&'e Expr> {
-        let (operands, is_sum): (Vec<&Expr>, _) = match bare(value) {
+        let operands: Vec<&Expr> = match bare(value) {
             _ if !has_aggregate(value) => return Vec::new(),
-            Expr::BinaryOp { left, op, right } => {
-                (vec![left, right], matches!(op, BinaryOperator::Plus | BinaryOperator::Minus))
-            }
-            Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => (vec![expr], false),
-            _ => (as_call(value).map(|call| call.arguments).unwrap_or_default(), false),
+            Expr::BinaryOp { left, right, .. } => vec![left, right],
+            Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => vec![expr],
+            _ => as_call(value).map(|call| call.arguments).unwrap_or_default(),
         };
+        let is_sum = matches!(bare(value), Expr::BinaryOp { op: BinaryOperator::Plus | BinaryOperator::Minus, .. });
         let mut parts = Vec::new();
         for operand in operands {
             let own = self.null_for_zero(operand).filter(|_| is_sum);

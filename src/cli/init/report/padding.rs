@@ -1,11 +1,14 @@
 //! Gives comparisons of PostgreSQL's `char(n)`, which is captured without its padding, their meaning in the database. Pure.
 //!
-//! Invariant: where the padding itself is seen, the report is refused.
+//! Invariant: where the padding itself is seen, the report is refused. Where trailing spaces may count only here, it says so.
 
-use sqlparser::ast::{BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Value};
+use sqlparser::ast::{
+    BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, SelectItem, Value,
+};
 
 use super::kinds::ReportScope;
-use super::syntax::{as_call, as_text};
+use super::syntax::{as_call, as_text, call, is_constant, selects};
+use crate::init::survey::SourceType;
 
 /// They take a `char(n)` as it is. Other functions get it without its padding.
 const SEE_PADDING: [&str; 4] = ["concat", "concat_ws", "format", "octet_length"];
@@ -27,13 +30,50 @@ pub fn seen_by<'e>(expr: &'e Expr, scope: &ReportScope<'_>) -> Option<&'e Expr> 
     operands.into_iter().find(|operand| scope.is_padded(operand))
 }
 
-/// A constant beside a `char(n)` becomes one, and then its trailing spaces do not count.
-pub fn trim_constants(expr: &mut Expr, scope: &ReportScope<'_>) {
+/// A constant or a `varchar` beside a `char(n)` becomes one, and then its trailing spaces do not count. Gives remarks.
+pub fn trim_partners(expr: &mut Expr, scope: &ReportScope<'_>) -> Vec<String> {
+    let is_pair = matches!(expr, Expr::BinaryOp { .. } | Expr::IsDistinctFrom(..) | Expr::IsNotDistinctFrom(..));
+    let mut remarks = Vec::new();
     for operands in typed_together(expr) {
-        if operands.iter().any(|operand| scope.is_padded(operand)) {
-            operands.into_iter().for_each(trim);
+        let Some(padded) = operands.iter().find(|it| scope.is_padded(it)).map(|it| (**it).clone()) else { continue };
+        for partner in operands.into_iter().filter(|it| !scope.is_padded(it)) {
+            match scope.source_type(partner) {
+                _ if is_constant(partner) => trim(partner),
+                Some(SourceType::Varying) if is_pair => *partner = call("rtrim", [partner.clone()]),
+                Some(SourceType::Plain) if is_pair => {}
+                _ => remarks.push(spaces_remark(partner, &padded)),
+            }
         }
     }
+    remarks
+}
+
+/// For the columns of a union that are a `char(n)` in only some of its parts.
+pub fn union_remarks(query: &Query, scope: &ReportScope<'_>) -> Vec<String> {
+    let parts = selects(&query.body);
+    let of_place = |place: usize| {
+        let values = parts.iter().filter_map(|select| match select.projection.get(place)? {
+            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+            _ => None,
+        });
+        let (padded, others): (Vec<_>, Vec<_>) = values.partition(|value| scope.is_padded(value));
+        let may_have_spaces = |it: &&Expr| !is_constant(it) || as_text(it).is_some_and(|text| text.ends_with(' '));
+        Some(spaces_remark(others.into_iter().find(may_have_spaces)?, padded.first()?))
+    };
+    (0..parts.first().map_or(0, |first| first.projection.len())).filter_map(of_place).collect()
+}
+
+fn spaces_remark(partner: &Expr, padded: &Expr) -> String {
+    format!(
+        "spaces at the end of {partner} count here. Beside the char(n) {padded}, the database may ignore them; \
+         rtrim(…) of it is the same in both"
+    )
+}
+
+/// Is it a `char(n)` in one table, and a `varchar` in another?
+pub fn is_mixed(name: &Ident, scope: &ReportScope<'_>) -> bool {
+    let columns = scope.columns(&Expr::Identifier(name.clone()));
+    [SourceType::Padded, SourceType::Varying].iter().all(|kind| columns.iter().any(|it| it.column.source_type == *kind))
 }
 
 /// Each list is of operands that are compared with each other, or of which one is chosen.

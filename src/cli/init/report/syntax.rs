@@ -5,8 +5,8 @@
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
-    ObjectName, Select, SetExpr, Value, visit_expressions,
+    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, Select, SetExpr, Value, visit_expressions,
 };
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::Keyword;
@@ -76,7 +76,7 @@ pub fn as_text(expr: &Expr) -> Option<&str> {
     match bare(expr) {
         Expr::Cast { expr, .. } => as_text(expr),
         other => {
-            if let Value::SingleQuotedString(text) = as_value(other)? {
+            if let Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) = as_value(other)? {
                 Some(text)
             } else {
                 None
@@ -113,6 +113,10 @@ pub fn any_part(expr: &Expr, is_it: impl Fn(&Expr) -> bool) -> bool {
         .is_break()
 }
 
+pub fn is_constant(expr: &Expr) -> bool {
+    !any_part(expr, |part| as_column(part).is_some())
+}
+
 pub fn call(name: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let args = arguments.into_iter().map(|expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))).collect();
     Expr::Function(Function {
@@ -127,6 +131,10 @@ pub fn call(name: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     })
 }
 
+pub fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
+}
+
 pub fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
@@ -137,6 +145,16 @@ pub fn text(value: &str) -> Expr {
 
 pub fn number(digits: &str) -> Expr {
     Expr::value(Value::Number(digits.to_owned(), false))
+}
+
+/// Those of a union, or the only one.
+pub fn selects(body: &SetExpr) -> Vec<&Select> {
+    match body {
+        SetExpr::Select(select) => vec![select],
+        SetExpr::Query(query) => selects(&query.body),
+        SetExpr::SetOperation { left, right, .. } => [selects(left), selects(right)].concat(),
+        _ => Vec::new(),
+    }
 }
 
 /// The one that names the columns.

@@ -7,15 +7,28 @@ use super::shape::ReportShape;
 use super::*;
 use crate::init::declared::declared;
 use crate::init::proposal::ColumnChoices;
+use crate::init::survey::SourceType;
 
-const TABLES: [(&str, &str); 2] = [
+const TABLES: [(&str, &str); 3] = [
     (
         "orders",
         "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
-         refunded:decimal(9,2)",
+         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
+    ("rates", "id:int code:varchar(5)"),
 ];
+
+/// What PostgreSQL's catalog would say, where MySQL has no such type.
+fn postgres_type(table: &str, column: &str) -> Option<&'static str> {
+    Some(match column {
+        "code" if table == "orders" => "bpchar",
+        "code" | "status" => "varchar",
+        "email" => "citext",
+        "token" => "uuid",
+        _ => return None,
+    })
+}
 
 fn read_table(name: &str) -> ReadTable {
     let column = |text: &str| {
@@ -31,7 +44,10 @@ fn read_table(name: &str) -> ReadTable {
         )
     };
     let columns: Vec<_> = TABLES.iter().find(|table| table.0 == name).unwrap().1.split(' ').map(column).collect();
-    let survey = declared(name, &columns, vec!["id".into()]);
+    let mut survey = declared(name, &columns, vec!["id".into()]);
+    for column in &mut survey.columns {
+        column.source_type = postgres_type(name, &column.name).map_or(column.source_type, SourceType::of_postgres);
+    }
     ReadTable { name: TableName::new("shop", name), survey, collations: Vec::new(), cascades_from: Vec::new() }
 }
 
@@ -131,6 +147,23 @@ fn a_report_that_gives_no_dashboard_is_refused_with_the_way_out() {
         ("select seller_id, paid_at, total from orders where concat(code, id) = 'ab1'", "padding of code"),
         ("select seller_id, paid_at, total from orders where status -> 'a' > '20'", "Take its text with ->>"),
         ("select seller_id, paid_at, total from orders where (status -> 'a')::text = '1'", "Take its text with ->>"),
+        ("select seller_id, paid_at, total from orders where status ->> -2 = 'a'", "from an array's end is -1"),
+        ("select seller_id, paid_at, total from orders join rates using (code)", "write `on` in place of"),
+        ("select seller_id, paid_at, total from orders where stage >= 'paid'", "Name its labels"),
+        ("select seller_id, paid_at, total from orders where token in ('A0EEBC99')", "in lower case"),
+        ("select seller_id, paid_at, total from orders where cutoff between '09:00' and '17:00:00'", "like '09:30:00'"),
+        ("select seller_id, paid_at, total from orders where span >= '7 days'", "only the text"),
+        ("select seller_id, paid_at, total from orders where status ? 'a'", "is not null"),
+        ("select seller_id, paid_at, total from orders where left(paid_at::text, 4) = '2026'", "Use to_char"),
+        ("select distinct on (id) seller_id, paid_at, total from orders", "row_number()"),
+        ("select seller_id, paid_at at time zone 'Europe/Berlin' as at, total from orders", "Name both zones"),
+        ("select seller_id, date_trunc('hour', paid_at) at time zone 'UTC' as at, total from orders", "both zones"),
+        ("select seller_id, seen_at::timestamp at time zone 'UTC' as at, total from orders", "Name both zones"),
+        ("select seller_id, coalesce(paid_at, seen_at) at time zone 'UTC' as at, total from orders", "to timestamptz"),
+        (
+            "select seller_id, paid_at at time zone 'UTC' at time zone '+08:00' as at, total from orders",
+            "name the zone",
+        ),
         ("select seller_id, paid_at, total from orders limit 10", "leave its limit out"),
         ("select seller_id, paid_at, total from orders where paid_at > now()", "the present time"),
         ("select seller_id, paid_at, total from orders where photo is null", "orders.photo cannot be captured"),
@@ -169,7 +202,6 @@ fn a_difference_of_sums_is_computed_for_each_day_if_one_of_them_may_be_null() {
 
 #[test]
 fn a_constant_loses_its_trailing_spaces_only_beside_a_padded_text() {
-    let of = |condition: &str| format!("select seller_id, paid_at, total from orders where {condition}");
     for condition in [
         "code = 'ab '",
         "code is distinct from 'ab '::bpchar",
@@ -178,11 +210,119 @@ fn a_constant_loses_its_trailing_spaces_only_beside_a_padded_text() {
         "nullif(code, 'ab ') is null",
         "case code when 'ab ' then true end",
     ] {
-        assert_has(&of(condition), &["'ab'", "!'ab ", "!error"]);
+        assert_has(&sales_where(condition), &["'ab'", "!'ab ", "!error"]);
     }
     for condition in ["status = 'ab '", "code::text = 'ab '", "code = 'ab '::text", "code || 'ab ' = 'x'"] {
-        assert_has(&of(condition), &["'ab '", "!error"]);
+        assert_has(&sales_where(condition), &["'ab '", "!error"]);
     }
+}
+
+fn sales_where(condition: &str) -> String {
+    format!("select seller_id, paid_at, total from orders where {condition}")
+}
+
+#[test]
+fn a_varchar_loses_its_trailing_spaces_beside_a_padded_text_or_is_named() {
+    assert_has(&sales_where("code = status"), &["code = rtrim(status)", "!spaces at the end"]);
+    assert_has(&sales_where("note::varchar <> code"), &["rtrim(note", "!spaces at the end", "!error"]);
+    assert_has(&sales_where("code = note and code = lower(status)"), &["!rtrim", "!error"]);
+    assert_has(&sales_where("coalesce(code, note) = 'x'"), &["spaces at the end of note"]);
+    assert_has(&sales_where("status in (code, note)"), &["spaces at the end of status"]);
+    let union = |other: &str| {
+        format!(
+            "select seller_id, paid_at, total from (select seller_id, paid_at, total, code from orders \
+             union all select seller_id, paid_at, total, {other} from orders) o where code = 'x'"
+        )
+    };
+    assert_has(&union("status"), &["spaces at the end of status"]);
+    assert_has(&union("'ab'"), &["!spaces at the end", "!error"]);
+}
+
+#[test]
+fn a_comparison_that_postgresql_does_not_make_by_bytes_is_named() {
+    assert_has(&sales_where("email = 'a'"), &["'email' is a citext"]);
+    assert_has(&sales_where("span = '10:00'"), &["as the text that the database prints"]);
+    assert_has(&sales_where("weight > 2"), &["'weight' is a float"]);
+    assert_has(&sales_where("extract(epoch from paid_at) > 2"), &["gives whole seconds"]);
+    assert_has(&sales_where("note < 'm'"), &["orders note by its bytes"]);
+    let same = "stage = any('{new, paid}') and cutoff between '09:00:00' and '17:00:00' and note = 'm' and paid_at > '2026-01-01' \
+                and token in ('a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11') and token > 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'";
+    assert_has(&sales_where(same), &["[measure.revenue]", "!its bytes", "!database prints", "!citext"]);
+}
+
+#[test]
+fn a_rounded_quotient_is_named_where_it_may_decide_a_step() {
+    let is_named = |amount: &str| {
+        let rows = "select *, total / 3 as third from orders";
+        let text = defined(&format!("select seller_id, date(paid_at), {amount} from ({rows}) o group by 1, 2"));
+        assert!(text.contains("[measure.revenue]"), "{text}");
+        text.contains("before it goes on")
+    };
+    for amount in [
+        "sum(floor(total / 3 * 3))",
+        "sum(ceil(third * cents))",
+        "sum((total / 3 + refunded / 3)::int)",
+        "sum(case when total / 3 * 3 = total then total end)",
+        "sum(round(total / 1.2 * 0.3, 2))",
+        "floor(sum(total / 3))",
+    ] {
+        assert!(is_named(amount), "{amount}");
+    }
+    for amount in [
+        "sum(total / 3 * 3)",
+        "sum(floor(total * 3 / 3))",
+        "sum(floor(cents / 3 * 3))",
+        "sum(floor(total / 100 * 3))",
+        "sum(floor(round(third, 4) * 3))",
+        "sum(round(total - total / 1.19, 2))",
+        "sum(round(100 * third, 2))",
+        "round(sum(total / 1.19), 2)",
+    ] {
+        assert!(!is_named(amount), "{amount}");
+    }
+}
+
+#[test]
+fn a_time_with_a_zone_is_shown_in_another_and_one_without_is_converted_only_if_both_are_named() {
+    let of = |time: &str| format!("select seller_id, {time} as sold_at, total from orders");
+    assert_has(&of("seen_at at time zone 'Asia/Tokyo'"), &["seen_at AT TIME ZONE", "!error"]);
+    assert_has(
+        &of("(coalesce(paid_at, paid_at + interval '1 day') at time zone 'UTC') at time zone 'Asia/Tokyo'"),
+        &["convert_tz(coalesce(", "!error"],
+    );
+}
+
+#[test]
+fn what_mysql_takes_for_a_number_or_for_bytes_is_refused_with_the_way_out() {
+    for (condition, way_out) in [
+        ("stage", "Name its labels"),
+        ("stage = 2", "Name its labels"),
+        ("stage = true", "Name its labels"),
+        ("stage in (2, 3)", "Name its labels"),
+        ("id > 0 and not stage", "Name its labels"),
+        ("if(stage, 1, 0)", "Name its labels"),
+        ("cast(stage as unsigned) > 1", "Name its labels"),
+        ("stage & 1", "Name its labels"),
+        ("cutoff >= \"9:00\"", "like '09:30:00'"),
+        ("binary note = 'web'", "cast(COLUMN as binary)"),
+        ("note = binary 'web'", "cast(COLUMN as binary)"),
+        ("date(paid_at) + 1 > 5", "datediff"),
+    ] {
+        let text = defined_for(SourceKind::Mysql, &sales_where(condition));
+        assert!(text.starts_with("error: ") && text.contains(way_out), "{condition}: {text}");
+    }
+    let same = "stage >= 'paid' and if(id, stage, 'x') in ('new') and paid_at + interval 1 day > '2026-01-01'";
+    let text = defined_for(SourceKind::Mysql, &sales_where(same));
+    assert!(text.contains("[measure.revenue]"), "{text}");
+}
+
+#[test]
+fn a_zero_date_of_mysql_is_null_and_a_test_that_may_meet_one_is_named() {
+    let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
+    let text = of("seen_at <> '0000-00-00 00:00:00'");
+    assert!(text.contains("seen_at IS NOT NULL") && text.contains("zero date in 'seen_at'"), "{text}");
+    assert!(of("seen_at is null").contains("zero date in 'seen_at'"));
+    assert!(!of("refunded is null").contains("zero date"));
 }
 
 #[test]

@@ -103,6 +103,8 @@ pub enum SourceType {
     /// A float of 32 bits.
     Real,
     ZeroFilled,
+    /// MySQL's `datetime` or `timestamp` with fractions of a second.
+    Fractional,
 }
 
 impl SourceType {
@@ -125,6 +127,7 @@ impl SourceType {
             "enum" | "set" => Self::Enum,
             "time" if declared.sql_type.contains('(') => Self::Printed,
             "time" => Self::TimeOfDay,
+            "datetime" | "timestamp" if declared.sql_type.contains('(') => Self::Fractional,
             "float" => Self::Real,
             _ if declared.sql_type.ends_with("zerofill") => Self::ZeroFilled,
             _ => Self::Plain,

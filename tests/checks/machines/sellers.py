@@ -143,7 +143,9 @@ class Sellers:
         is_right = any(cents + hole in known for hole in itertools.chain([0], holes))
         if not is_right and tile["measure"] == VIEWS_SALES and has_some_changes(cents, states):
             as_of = tile["quality"]["as_of"]
-            self.scattered.append(f"seller {seller} is shown {cents} as of {as_of}, with {len(states) - 1} later changes")
+            self.scattered.append(
+                f"seller {seller} is shown {cents} as of {as_of}, with {len(states) - 1} later changes"
+            )
         elif not is_right:
             self.wrong.append(f"seller {seller} has one of {states[:20]}, and is shown from {first_day} on {tile}")
 

@@ -40,7 +40,7 @@ class Report:
 OF_BOTH = [
     Report(
         f"""select p."sellerId" as seller, date(o."Paid at") as day, o.currency,
-        sum(quantity * cents) / 100.0 as revenue, count(distinct o.id) as orders
+        sum(quantity * cents) / 100.0 as revenue, count(distinct o.id) as orders, max(o."Paid at") as last_sale
         {JOINED} where o.state <> 'cancelled' group by 1, 2, 3 order by 2; -- the end""",
         ["maintained = true", 'partition_by = "sellerId"', "!secret_key", "!rebate", "[measure.orders]"],
     ),
@@ -216,7 +216,8 @@ def main() -> None:
         is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
         with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
             shop = Marketplace(database)
-            own = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON, OF_DIGITS_AND_SPACES] if is_postgres else [OF_MYSQL, OF_COLLATIONS]
+            of_postgres = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON, OF_DIGITS_AND_SPACES]
+            own = of_postgres if is_postgres else [OF_MYSQL, OF_COLLATIONS]
             for report in OF_BOTH + own:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)

@@ -12,14 +12,16 @@ use holdfast_model::window::Calendar;
 use holdfast_query::mysql::{ConnectionFacts, translated};
 use sqlparser::ast::{
     Array, BinaryOperator, DataType, Distinct, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, JoinOperator,
-    ObjectName, Query, Select, SelectItem, TableFactor, Value, VisitMut, VisitorMut,
+    ObjectName, Query, Select, SelectItem, TableAlias, TableFactor, Value, VisitMut, VisitorMut,
 };
 
 use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
 use super::quotients::RoundedQuotients;
 use super::source_types::SourceTypes;
-use super::syntax::{as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, text};
+use super::syntax::{
+    as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, selected_value, selects, text,
+};
 use super::{OwnNames, Report, json, padding, times};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
@@ -43,7 +45,8 @@ impl VisitorMut for Rewriter<'_> {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<String> {
         self.remarks.extend(padding::union_remarks(query, self.scope));
-        ControlFlow::Continue(())
+        let mut withs = query.with.iter().flat_map(|with| &with.cte_tables);
+        withs.try_for_each(|with| check_column_list(&with.alias, Some(&with.query)))
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<String> {
@@ -51,7 +54,11 @@ impl VisitorMut for Rewriter<'_> {
             name.0.drain(..name.0.len() - 1);
             index_hints.clear();
         }
-        ControlFlow::Continue(())
+        match factor {
+            TableFactor::Table { alias: Some(alias), .. } => check_column_list(alias, None),
+            TableFactor::Derived { alias: Some(alias), subquery, .. } => check_column_list(alias, Some(subquery)),
+            _ => ControlFlow::Continue(()),
+        }
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<String> {
@@ -115,13 +122,14 @@ impl VisitorMut for Rewriter<'_> {
 impl Rewriter<'_> {
     /// For what depends on the types of its operands, which are still as they were written.
     fn prepare(&mut self, expr: &mut Expr) -> Result<(), String> {
-        expand_array_constant(expr);
+        expand_array_constant(expr, self.scope)?;
         let types = SourceTypes { scope: self.scope, server: self.server };
         types.refusal(expr).map_or(Ok(()), Err)?;
         self.remarks.extend(types.remark(expr));
         self.remarks.extend(RoundedQuotients { scope: self.scope, server: self.server }.remark(expr));
+        self.remarks.extend(times::fraction_remark(expr, self.scope, self.server));
         if self.server != SourceKind::Postgres {
-            self.remarks.extend(times::zero_dates(expr, self.scope));
+            times::zero_date_to_null(expr, self.scope)?;
             return times::digits_refusal(expr, self.scope).map_or(Ok(()), Err);
         }
         if let Some(padded) = padding::seen_by(expr, self.scope) {
@@ -130,7 +138,6 @@ impl Rewriter<'_> {
             ));
         }
         json::refusal(expr).or_else(|| times::printed_refusal(expr, self.scope)).map_or(Ok(()), Err)?;
-        self.remarks.extend(times::fraction_remark(expr));
         self.remarks.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)
     }
@@ -279,16 +286,30 @@ impl Rewriter<'_> {
     }
 }
 
-/// Writes `any('{a,b}')` as `any(array['a', 'b'])`, if its items are plain words.
-fn expand_array_constant(expr: &mut Expr) {
-    let (Expr::AnyOp { right, .. } | Expr::AllOp { right, .. }) = expr else { return };
-    let Some(items) = as_text(right).and_then(|it| it.strip_prefix('{')?.strip_suffix('}')) else { return };
-    let items: Vec<&str> = items.split(',').map(str::trim).collect();
-    let is_word =
-        |item: &&str| !item.is_empty() && !item.contains(['"', '\\', '{', '}']) && !item.eq_ignore_ascii_case("null");
-    if items.iter().all(is_word) {
-        **right = Expr::Array(Array { elem: items.into_iter().map(text).collect(), named: true });
+/// A list of names hides the types of columns that the query does not name itself.
+fn check_column_list(alias: &TableAlias, query: Option<&Query>) -> ControlFlow<String> {
+    let is_named = |select: &&Select| select.projection.iter().all(|item| selected_value(item).is_some());
+    if alias.columns.is_empty() || query.is_some_and(|query| selects(&query.body).iter().all(is_named)) {
+        return ControlFlow::Continue(());
     }
+    ControlFlow::Break(format!("in place of the list of names after {}, select each column with `as`", alias.name))
+}
+
+/// Writes `any('{a,b}')` as `any(array['a', 'b'])`. An error says why it is refused.
+fn expand_array_constant(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
+    let (Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. }) = expr else { return Ok(()) };
+    let Some(items) = as_text(right).and_then(|it| it.strip_prefix('{')?.strip_suffix('}')) else { return Ok(()) };
+    let kind = scope.kind(left);
+    let item = |item: &str| match kind {
+        _ if item.is_empty() || item.contains(['"', '\\', '{', '}']) || item.eq_ignore_ascii_case("null") => None,
+        Some(ValueKind::Bool) => None,
+        Some(kind) if kind.is_number() => item.parse::<u64>().is_ok().then(|| number(item)),
+        _ => Some(text(item)),
+    };
+    let elem: Option<Vec<Expr>> = items.split(',').map(str::trim).map(item).collect();
+    let elem = elem.ok_or_else(|| format!("write the values of {right} as array[…], or as a list with in (…)"))?;
+    **right = Expr::Array(Array { elem, named: true });
+    Ok(())
 }
 
 fn in_list(value: &Expr, array: &Expr, negated: bool) -> Option<Expr> {

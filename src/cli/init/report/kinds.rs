@@ -6,10 +6,11 @@ use std::ops::ControlFlow;
 
 use holdfast_model::schema::ColumnType;
 use sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, Value, Visit, Visitor,
+    BinaryOperator, DataType, Expr, Query, Select, SelectItem, TableAlias, TableFactor, TimezoneInfo, Value, Visit,
+    Visitor,
 };
 
-use super::syntax::{as_call, as_column, as_value, bare};
+use super::syntax::{as_call, as_column, as_value, bare, selected_value, selects};
 use super::{OwnNames, ReadTable, Report, named_table};
 use crate::init::survey::{SourceType, SurveyedColumn};
 
@@ -104,7 +105,17 @@ struct ScopeSearch<'s, 'a> {
 impl Visitor for ScopeSearch<'_, '_> {
     type Break = ();
 
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
+        for with in query.with.iter().flat_map(|with| &with.cte_tables) {
+            self.scope.add_column_list(&with.alias, &with.query);
+        }
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Derived { alias: Some(alias), subquery, .. } = factor {
+            self.scope.add_column_list(alias, subquery);
+        }
         if let TableFactor::Table { name, alias, .. } = factor
             && let Some(named) = named_table(name, self.report.server)
             && let Some(place) =
@@ -134,6 +145,17 @@ impl<'a> ReportScope<'a> {
         let mut scope = Self { tables, names: OwnNames::new(tables), qualifiers: Vec::new(), aliases: Vec::new() };
         let _ = report.query.visit(&mut ScopeSearch { scope: &mut scope, report });
         scope
+    }
+
+    /// As in `with sales (seller, day) as (…)`.
+    fn add_column_list(&mut self, alias: &TableAlias, query: &Query) {
+        for (column, item) in selects(&query.body).iter().flat_map(|it| alias.columns.iter().zip(&it.projection)) {
+            let is_renamed = |value: &&Expr| {
+                as_column(value).is_none_or(|(_, name)| !name.value.eq_ignore_ascii_case(&column.name.value))
+            };
+            let value = selected_value(item).filter(is_renamed);
+            self.aliases.extend(value.map(|value| (column.name.value.clone(), value.clone())));
+        }
     }
 
     /// All that the name may mean.
@@ -302,7 +324,15 @@ impl<'a> ReportScope<'a> {
             "count" | "row_number" | "rank" => Some(ValueKind::BigInt),
             "sum" => widest()
                 .map(|kind| if kind == ValueKind::Int { ValueKind::BigInt } else { kind.max(ValueKind::Decimal) }),
-            "avg" | "round" | "trunc" | "truncate" => Some(ValueKind::Decimal),
+            "avg" | "round" | "trunc" | "truncate" => {
+                let is_double = self.kind_within(call.arguments.first()?, aliases) == Some(ValueKind::Double);
+                Some(if is_double { ValueKind::Double } else { ValueKind::Decimal })
+            }
+            "sqrt" | "power" | "pow" | "exp" | "ln" | "log" => {
+                widest().map(|kind| if kind.is_whole() { ValueKind::Double } else { kind })
+            }
+            "date_part" => Some(ValueKind::Double),
+            "lag" | "lead" | "first_value" | "last_value" => self.kind_within(call.arguments.first()?, aliases),
             "min" | "max" | "abs" | "coalesce" | "ifnull" | "nullif" | "greatest" | "least" => widest(),
             "if" => self.widest(call.arguments.iter().copied().skip(1), aliases),
             "date" => Some(ValueKind::Date),

@@ -47,14 +47,6 @@ pub fn compared(expr: &Expr) -> Vec<&Expr> {
     [ordered(expr), equated(expr)].concat()
 }
 
-/// Those of which it asks whether they are null.
-pub fn tested_for_null(expr: &Expr) -> Vec<&Expr> {
-    match expr {
-        Expr::IsNull(operand) | Expr::IsNotNull(operand) => vec![operand],
-        _ => arguments_of(expr, &["coalesce", "ifnull", "isnull", "count"]),
-    }
-}
-
 /// None, unless it calls one of these functions.
 pub fn arguments_of<'e>(expr: &'e Expr, functions: &[&str]) -> Vec<&'e Expr> {
     as_call(expr).filter(|call| functions.contains(&call.name.as_str())).map_or(Vec::new(), |call| call.arguments)

@@ -3,11 +3,11 @@
 //! Invariant: where the padding itself is seen, the report is refused. Where trailing spaces may count only here, it says so.
 
 use sqlparser::ast::{
-    BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, SelectItem, Value,
+    BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, Value,
 };
 
 use super::kinds::ReportScope;
-use super::syntax::{as_call, as_text, call, is_constant, selects};
+use super::syntax::{as_call, as_text, call, is_constant, selected_value, selects};
 use crate::init::survey::SourceType;
 
 /// They take a `char(n)` as it is. Other functions get it without its padding.
@@ -39,6 +39,7 @@ pub fn trim_partners(expr: &mut Expr, scope: &ReportScope<'_>) -> Vec<String> {
         for partner in operands.into_iter().filter(|it| !scope.is_padded(it)) {
             match scope.source_type(partner) {
                 _ if is_constant(partner) => trim(partner),
+                _ if is_trimmed(partner) => {}
                 Some(SourceType::Varying) if is_pair => *partner = call("rtrim", [partner.clone()]),
                 Some(SourceType::Plain) if is_pair => {}
                 _ => remarks.push(spaces_remark(partner, &padded)),
@@ -52,15 +53,17 @@ pub fn trim_partners(expr: &mut Expr, scope: &ReportScope<'_>) -> Vec<String> {
 pub fn union_remarks(query: &Query, scope: &ReportScope<'_>) -> Vec<String> {
     let parts = selects(&query.body);
     let of_place = |place: usize| {
-        let values = parts.iter().filter_map(|select| match select.projection.get(place)? {
-            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
-            _ => None,
-        });
+        let values = parts.iter().filter_map(|select| selected_value(select.projection.get(place)?));
         let (padded, others): (Vec<_>, Vec<_>) = values.partition(|value| scope.is_padded(value));
-        let may_have_spaces = |it: &&Expr| !is_constant(it) || as_text(it).is_some_and(|text| text.ends_with(' '));
+        let may_have_spaces =
+            |it: &&Expr| !is_constant(it) && !is_trimmed(it) || as_text(it).is_some_and(|text| text.ends_with(' '));
         Some(spaces_remark(others.into_iter().find(may_have_spaces)?, padded.first()?))
     };
     (0..parts.first().map_or(0, |first| first.projection.len())).filter_map(of_place).collect()
+}
+
+fn is_trimmed(expr: &Expr) -> bool {
+    as_call(expr).is_some_and(|call| call.name == "rtrim" && call.arguments.len() == 1)
 }
 
 fn spaces_remark(partner: &Expr, padded: &Expr) -> String {

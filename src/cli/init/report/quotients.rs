@@ -74,7 +74,7 @@ impl<'a> RoundedQuotients<'a> {
         if self.is_rounded_in_each_row(expr) {
             return Some(format!(
                 "{expr} keeps 16 digits after the point. The database may round it in each row, and then its sums \
-                 differ; round(…, 4) of it is the same in both"
+                 differ, unless it is within round(…, 4)"
             ));
         }
         let mut operands = stepped(expr).into_iter().filter(|_| !rounds_total_to_cents(expr));

@@ -8,7 +8,7 @@ use super::formula::{ValueFormula, adds_up, has_aggregate};
 use super::kinds::{ReportScope, ValueKind};
 use super::nulls::RequiredTables;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select};
-use super::{ReadTable, Report, dialect};
+use super::{ReadTable, Report, dialect, times};
 use crate::ingest_file::listed;
 use crate::init::meaning;
 use crate::init::names::{plain_name, unique};
@@ -273,6 +273,9 @@ impl<'a> ReportShape<'a> {
         }
         let rest = (0..columns.len()).filter(|at| !roles.taken.contains(at) && !columns[*at].is_null());
         let (others, groups): (Vec<usize>, Vec<usize>) = rest.partition(|at| columns[*at].is_aggregate);
+        // A measure is a number, so `max(paid_at)` is left out.
+        let others: Vec<usize> =
+            others.into_iter().filter(|at| columns[*at].kind.is_none_or(ValueKind::is_number)).collect();
         let is_dimension = |at: &usize| {
             is_grouped || columns[*at].names().any(|it| meaning::status(it).is_some() || meaning::is_row_type(it))
         };
@@ -294,9 +297,8 @@ impl<'a> ReportShape<'a> {
         };
         shape.take_values([amount.value].into_iter().chain(others).collect(), is_grouped)?;
         shape.name_columns();
-        shape
-            .remarks
-            .extend([shape.ignored_currency(), shape.left_out(), shape.uncollated_count()].into_iter().flatten());
+        let remarks = [shape.ignored_currency(), shape.left_out(), shape.uncollated_count(), shape.zero_dates()];
+        shape.remarks.extend(remarks.into_iter().flatten());
         Ok(shape)
     }
 
@@ -305,6 +307,12 @@ impl<'a> ReportShape<'a> {
         let text =
             distinct.find_map(|it| it.argument.as_ref().filter(|argument| matches!(argument, Expr::Collate { .. })))?;
         Some(format!("a metric counts each spelling of {} by itself; count lower(…) of it in both places", bare(text)))
+    }
+
+    /// A sale whose own time is a zero date has no day in the database either.
+    fn zero_dates(&self) -> Option<String> {
+        let time = &self.columns[self.time.value].expr;
+        times::zero_date_remark(self.report, &self.scope, within_day(time).unwrap_or(time))
     }
 
     fn ignored_currency(&self) -> Option<String> {

@@ -5,9 +5,9 @@
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{BinaryOperator, DataType, Expr, Value};
 
-use super::kinds::{ReportScope, ValueKind};
+use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared, equated, ordered, window_order};
-use super::syntax::{as_call, as_column, as_text, as_value, is_constant};
+use super::syntax::{as_call, as_column, as_text, as_value, bare, is_constant};
 use crate::init::survey::SourceType;
 
 const OF_NUMBERS: [&str; 7] = ["sum", "avg", "abs", "round", "truncate", "mod", "sign"];
@@ -102,13 +102,49 @@ impl SourceTypes<'_> {
         if let Some(column) = self.first_of(&equated(expr), SourceType::Printed) {
             return Some(format!("{expr} compares {column} as the text that the database prints, not by its value"));
         }
+        if self.server != SourceKind::Postgres {
+            return self.uncollated_remark(expr);
+        }
         let is_collated = |operand: &&Expr| {
             !is_constant(operand)
                 && self.scope.kind(operand) == Some(ValueKind::Text)
                 && !matches!(self.scope.source_type(operand), Some(SourceType::Uuid | SourceType::TimeOfDay))
         };
-        let text = ordered(expr).into_iter().find(is_collated).filter(|_| self.server == SourceKind::Postgres)?;
+        let text = ordered(expr).into_iter().find(is_collated)?;
         Some(format!("{expr} orders {text} by its bytes, so 'Z' comes before 'a'. The database goes by its collation"))
+    }
+
+    /// In MySQL, a text that comes from no column has the connection's collation.
+    fn uncollated_remark(&self, expr: &Expr) -> Option<String> {
+        let operands = match expr {
+            Expr::Like { expr, pattern, .. } => vec![&**expr, pattern],
+            _ => compared(expr),
+        };
+        let has_letters = |operand: &&Expr| as_text(operand).is_some_and(|text| text.contains(char::is_alphabetic));
+        let are_made = operands.iter().all(|operand| self.is_made_text(operand, MOST_ALIASES));
+        (are_made && operands.iter().any(has_letters))
+            .then(|| format!("{expr} tells upper from lower case here, and not in the database; spell its texts alike"))
+    }
+
+    /// `aliases`: so many more may be followed.
+    fn is_made_text(&self, expr: &Expr, aliases: usize) -> bool {
+        let is_made = |part: &Expr| self.is_made_text(part, aliases);
+        match bare(expr) {
+            Expr::Value(_) => true,
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => {
+                self.scope.aliased(expr, aliases).into_iter().any(|value| self.is_made_text(value, aliases - 1))
+            }
+            Expr::Case { conditions, else_result, .. } => {
+                conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).all(is_made)
+            }
+            _ => as_call(expr).is_some_and(|call| match (call.name.as_str(), &call.arguments[..]) {
+                ("dayname" | "monthname" | "date_format", _) => true,
+                ("if" | "elt", [_, parts @ ..]) | ("coalesce" | "ifnull" | "concat" | "lower" | "upper", parts) => {
+                    parts.iter().copied().all(is_made)
+                }
+                _ => false,
+            }),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Select, SetExpr, Value, visit_expressions,
+    FunctionArguments, Ident, ObjectName, Select, SelectItem, SetExpr, Value, visit_expressions,
 };
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::Keyword;
@@ -145,6 +145,14 @@ pub fn text(value: &str) -> Expr {
 
 pub fn number(digits: &str) -> Expr {
     Expr::value(Value::Number(digits.to_owned(), false))
+}
+
+/// `None` for a `*`.
+pub fn selected_value(item: &SelectItem) -> Option<&Expr> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
 }
 
 /// Those of a union, or the only one.

@@ -13,7 +13,7 @@ const TABLES: [(&str, &str); 3] = [
     (
         "orders",
         "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
-         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp",
+         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
     ("rates", "id:int code:varchar(5)"),
@@ -320,9 +320,53 @@ fn what_mysql_takes_for_a_number_or_for_bytes_is_refused_with_the_way_out() {
 fn a_zero_date_of_mysql_is_null_and_a_test_that_may_meet_one_is_named() {
     let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
     let text = of("seen_at <> '0000-00-00 00:00:00'");
-    assert!(text.contains("seen_at IS NOT NULL") && text.contains("zero date in 'seen_at'"), "{text}");
-    assert!(of("seen_at is null").contains("zero date in 'seen_at'"));
-    assert!(!of("refunded is null").contains("zero date"));
+    assert!(text.contains("seen_at IS NOT NULL") && text.contains("from null in 'seen_at'."), "{text}");
+    for condition in ["seen_at is null", "year(seen_at) = 0", "seen_at > 0", "nullif(seen_at, '0000-00-00') > paid_at"]
+    {
+        assert!(of(condition).contains("from null in 'seen_at'."), "{condition}: {}", of(condition));
+    }
+    assert!(of("seen_at in ('0000-00-00')").contains("only by =, <> or >"));
+    assert!(!of("refunded is null and paid_at >= '2026-01-01'").contains("zero date"));
+}
+
+#[test]
+fn a_text_that_a_mysql_report_makes_itself_and_a_dropped_fraction_are_named() {
+    let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
+    for condition in ["case when id = 1 then 'Web' else 'App' end = 'web'", "dayname(paid_at) like 'sat%'"] {
+        assert!(of(condition).contains("tells upper from lower case"), "{condition}");
+    }
+    let same = of("note = 'web' and date_format(paid_at, '%Y') = '2026' and unix_timestamp(paid_at) > 5");
+    assert!(!same.contains("upper from lower") && !same.contains("whole seconds") && !same.contains("error"), "{same}");
+    assert!(of("unix_timestamp(seen_at) > 5").contains("gives whole seconds"));
+}
+
+#[test]
+fn a_type_is_followed_through_a_list_of_names_and_through_functions() {
+    let named = "select seller_id, paid_at, total, stage from orders";
+    for from in [format!("({named}) s (seller_id, paid_at, total, x)"), "sales".to_owned()] {
+        let with = format!("with sales (seller_id, paid_at, total, x) as ({named})");
+        let with = if from == "sales" { &with } else { "" };
+        assert_has(&format!("{with} select seller_id, paid_at, total from {from} where x >= 'paid'"), &["its labels"]);
+    }
+    assert_has("select seller_id, paid_at, total from (select * from orders) o (a, b)", &["with `as`"]);
+    for double in ["sqrt(share)", "power(id, 2) / 2", "avg(share) over (partition by seller_id)"] {
+        let sql = format!("select seller_id, paid_at, round(x) total from (select *, {double} as x from orders) o");
+        assert_has(&sql, &["= 0.5", "!error"]);
+    }
+}
+
+#[test]
+fn an_array_constant_has_the_type_of_its_partner() {
+    assert_has(&sales_where("id = any('{1, 2}')"), &["IN (1, 2)", "!error"]);
+    assert_has(&sales_where("note = any('{\"a b\",c}')"), &["as array[…]"]);
+}
+
+#[test]
+fn a_value_that_is_no_number_is_left_out_and_named() {
+    assert_has(
+        "select seller_id, date(paid_at), sum(total), max(paid_at) as last_sale from orders group by 1, 2",
+        &["[measure.revenue]", "the dashboard lacks 'last_sale'"],
+    );
 }
 
 #[test]

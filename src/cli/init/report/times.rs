@@ -2,11 +2,18 @@
 //!
 //! Invariant: holdfast has only instants, so a time without a zone never reaches its `at time zone`.
 
-use sqlparser::ast::{BinaryOperator, DateTimeField, Expr};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
-use super::kinds::{ReportScope, ValueKind};
-use super::operands::{arguments_of, compared, tested_for_null};
-use super::syntax::{as_column, as_text, bare, call};
+use holdfast_capture::source_settings::SourceKind;
+use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, visit_expressions};
+
+use super::Report;
+use super::kinds::{FoundColumn, ReportScope, ValueKind};
+use super::operands::{arguments_of, compared};
+use super::syntax::{as_number, as_text, bare, call};
+use crate::ingest_file::listed;
+use crate::init::survey::SourceType;
 
 /// Turns a time without a zone that gets one, and is then shown in another, into `convert_tz`. An error says why it is refused.
 pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
@@ -47,10 +54,13 @@ pub fn printed_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
     Some(format!("{expr} makes a text of the time {time}, which has another form here. Use to_char, or ::date"))
 }
 
-/// Of PostgreSQL.
-pub fn fraction_remark(expr: &Expr) -> Option<String> {
+pub fn fraction_remark(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind) -> Option<String> {
     let has_fraction = match expr {
+        _ if server != SourceKind::Postgres => arguments_of(expr, &["unix_timestamp", "time", "concat", "concat_ws"])
+            .into_iter()
+            .any(|time| scope.source_type(time) == Some(SourceType::Fractional)),
         Expr::Extract { field, .. } => matches!(field, DateTimeField::Epoch | DateTimeField::Second),
+        Expr::Cast { expr, data_type: DataType::Time(..), .. } => scope.kind(expr) == Some(ValueKind::Timestamp),
         _ => arguments_of(expr, &["date_part"])
             .first()
             .and_then(|unit| as_text(unit))
@@ -68,26 +78,43 @@ pub fn digits_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
     })
 }
 
-/// MySQL's zero date is captured as null. Turns a comparison with it into a test for that, and gives remarks.
-pub fn zero_dates(expr: &mut Expr, scope: &ReportScope<'_>) -> Vec<String> {
-    let is_time = |operand: &&Expr| scope.kind(operand).is_some_and(ValueKind::is_time);
-    let tested = [compared(expr), tested_for_null(expr)].concat();
-    let remark = |column: &Expr| {
-        Some(format!(
-            "holdfast cannot tell a zero date in '{}' from null. Where that matters, `holdfast prove` shows a difference",
-            as_column(column)?.1.value
-        ))
-    };
-    let remarks = tested.into_iter().filter(is_time).filter_map(remark).collect();
-    if let Expr::BinaryOp { left, op, right } = &*expr
-        && is_time(&&**left)
-        && as_text(right).is_some_and(|text| ["0000-00-00", "0000-00-00 00:00:00"].contains(&text))
-    {
-        match op {
-            BinaryOperator::Eq => *expr = Expr::Nested(Expr::IsNull(left.clone()).into()),
-            BinaryOperator::NotEq | BinaryOperator::Gt => *expr = Expr::Nested(Expr::IsNotNull(left.clone()).into()),
-            _ => {}
-        }
+fn is_zero_date(expr: &Expr) -> bool {
+    as_text(expr).is_some_and(|text| text.starts_with("0000-00-00") && !text.contains(|it| ('1'..='9').contains(&it)))
+}
+
+/// MySQL's zero date is captured as null, so a comparison with it becomes a test for that. An error says why it is refused.
+pub fn zero_date_to_null(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
+    let [time, constant] = compared(expr)[..] else { return Ok(()) };
+    let is_zero = is_zero_date(constant) || as_number(constant) == Some("0");
+    if !is_zero || !scope.kind(time).is_some_and(ValueKind::is_time) {
+        return Ok(());
     }
-    remarks
+    let test = match &*expr {
+        Expr::BinaryOp { op: BinaryOperator::Eq, .. } => Expr::IsNull(time.clone().into()),
+        Expr::BinaryOp { op: BinaryOperator::NotEq | BinaryOperator::Gt, .. } => Expr::IsNotNull(time.clone().into()),
+        _ if !arguments_of(expr, &["nullif"]).is_empty() => time.clone(),
+        _ => return Err(format!("a zero date is null here, so compare {time} with it only by =, <> or >")),
+    };
+    *expr = Expr::Nested(test.into());
+    Ok(())
+}
+
+/// Of MySQL. Names the report's columns of times, apart from `day`.
+pub fn zero_date_remark(report: &Report, scope: &ReportScope<'_>, day: &Expr) -> Option<String> {
+    let own = scope.column(day);
+    let is_day = |found: &FoundColumn<'_>| own.is_some_and(|own| std::ptr::eq(own.column, found.column));
+    let mut names = BTreeSet::new();
+    let _ = visit_expressions(&report.query, |expr| {
+        if scope.kind(expr).is_some_and(ValueKind::is_time) {
+            names.extend(scope.columns(expr).iter().filter(|it| !is_day(it)).map(|it| it.column.name.clone()));
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    let names = Vec::from_iter(names);
+    (report.server != SourceKind::Postgres && !names.is_empty()).then(|| {
+        format!(
+            "holdfast cannot tell a zero date from null in {}. Where that matters, `holdfast prove` shows a difference",
+            listed(&names)
+        )
+    })
 }

@@ -69,7 +69,8 @@ fn v2_to_v10_every_planted_bug_is_noticed() {
         (ViewBug::DeletedKeysOwed, &["deleted"]),
         (ViewBug::AsOfIsNow, &["as of"]),
     ] {
-        let noticed = (0..60).find_map(|seed| ViewRun::new(seed, Some(bug)).run().err());
+        // Some need a race, which few seeds have.
+        let noticed = (0..400).find_map(|seed| ViewRun::new(seed, Some(bug)).run().err());
         assert!(noticed.as_ref().is_some_and(|it| rules.contains(&it.rule)), "{bug:?}: {noticed:?}");
     }
 }

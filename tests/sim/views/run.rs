@@ -200,9 +200,12 @@ impl ViewRun {
             self.cluster.publish(partition, batch);
         }
         let now_ms = self.now_ms;
-        for SentBatch { partition, batch, .. } in
-            self.sent.extract_if(.., |it| it.arrives_ms <= now_ms).collect::<Vec<_>>()
-        {
+        let mut arrived: Vec<_> = self.sent.extract_if(.., |it| it.arrives_ms <= now_ms).collect();
+        // Then a replaced task's batch comes first, and its successor's no longer starts at the tip.
+        if has_trouble && self.random.percent(50) {
+            arrived.reverse();
+        }
+        for SentBatch { partition, batch, .. } in arrived {
             let batch = if self.bug == Some(ViewBug::AnyStartCounts) { self.rebased(partition, batch) } else { batch };
             self.cluster.publish(partition, batch);
         }

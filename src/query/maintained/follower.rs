@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// An owner that has been silent for longer does not hold the others at its commit.
 pub const SILENT_MS: i64 = 2_000;
-/// So long after the last listing, a new owner may take to get as far. After a restore it never does.
+/// How long a view waits for a new owner to catch up. After a restore it never does.
 pub const REPLAY_MS: i64 = 20_000;
 
 /// One table in one partition.

@@ -102,7 +102,7 @@ impl ViewPublisher {
             .collect()
     }
 
-    /// A new task does not know how far its predecessor had come. An owner that is far behind the others is taken to replay.
+    /// A new task does not know how far its predecessor had come. An owner far behind the others is probably still replaying its log.
     fn awaits_owners(&mut self, now_ms: i64, shared: &SharedInputs, state: &PublishedState<'_>) -> bool {
         let ready_ms = *self.ready_ms.get_or_insert(now_ms);
         self.sent.iter().all(Option::is_none)

@@ -1,6 +1,6 @@
 //! Finds the quotients of a report that its database rounds where holdfast does not, if that may change a result. Pure.
 //!
-//! Invariant: it names no quotient of doubles, and none that always ends.
+//! Invariant: it names no quotient of doubles, which both sides round alike.
 
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{BinaryOperator, DataType, ExactNumberInfo, Expr};

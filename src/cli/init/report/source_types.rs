@@ -1,6 +1,6 @@
 //! Finds where a database treats a column by its own type or collation, while holdfast has only a text or a double. Pure.
 //!
-//! Invariant: what nearly always differs is refused, and what may differ is named. `padding` has the rules of `char(n)`.
+//! Invariant: of the differences that it knows, the usual ones are refused and the rare ones named. `padding` has the rules of `char(n)`.
 
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{BinaryOperator, DataType, Expr, Value};

@@ -1,6 +1,6 @@
 //! Gives a report's times the meaning that they have in its database. Pure.
 //!
-//! Invariant: holdfast has only instants, so a time without a zone never reaches its `at time zone`.
+//! Invariant: holdfast has only instants, so its `at time zone` gets only times that are known to have a zone.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

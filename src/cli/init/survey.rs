@@ -105,6 +105,8 @@ pub enum SourceType {
     ZeroFilled,
     /// MySQL's `datetime` or `timestamp` with fractions of a second.
     Fractional,
+    /// MySQL's `year`, which takes 26 for 2026.
+    Year,
 }
 
 impl SourceType {
@@ -129,6 +131,7 @@ impl SourceType {
             "time" => Self::TimeOfDay,
             "datetime" | "timestamp" if declared.sql_type.contains('(') => Self::Fractional,
             "float" => Self::Real,
+            "year" => Self::Year,
             _ if declared.sql_type.ends_with("zerofill") => Self::ZeroFilled,
             _ => Self::Plain,
         }

@@ -1,6 +1,6 @@
 //! Rewrites a report so that holdfast computes what its database does. Pure.
 //!
-//! Invariant: what it does not know stays as it is, for the planner to refuse. Where it has to guess, it says so.
+//! Invariant: what it does not know stays as it is, and is named or refused. Where it has to guess, it says so.
 
 use std::ops::ControlFlow;
 
@@ -22,7 +22,7 @@ use super::source_types::SourceTypes;
 use super::syntax::{
     as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, selected_value, selects, text,
 };
-use super::{OwnNames, Report, json, padding, times};
+use super::{OwnNames, Report, json, padding, times, unchecked};
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
@@ -36,6 +36,7 @@ struct Rewriter<'a> {
 /// Its names are still the database's.
 pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut Vec<String>) -> Result<Query, String> {
     let mut query = report.query.clone();
+    remarks.extend(unchecked::remark(report, scope));
     query.visit(&mut Rewriter { scope, server: report.server, remarks }).break_value().map_or(Ok(query), Err)
 }
 
@@ -128,6 +129,7 @@ impl Rewriter<'_> {
         self.remarks.extend(types.remark(expr));
         self.remarks.extend(RoundedQuotients { scope: self.scope, server: self.server }.remark(expr));
         self.remarks.extend(times::fraction_remark(expr, self.scope, self.server));
+        self.remarks.extend(times::clock_change_remark(expr, self.scope));
         if self.server != SourceKind::Postgres {
             times::zero_date_to_null(expr, self.scope)?;
             return times::digits_refusal(expr, self.scope).map_or(Ok(()), Err);

@@ -6,16 +6,16 @@ use std::ops::ControlFlow;
 
 use holdfast_model::schema::ColumnType;
 use sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Query, Select, SelectItem, TableAlias, TableFactor, TimezoneInfo, Value, Visit,
-    Visitor,
+    BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, Value, Visit, Visitor,
 };
 
-use super::syntax::{as_call, as_column, as_value, bare, selected_value, selects};
+use super::subqueries::SubqueryValues;
+use super::syntax::{as_call, as_column, as_value, bare};
 use super::{OwnNames, ReadTable, Report, named_table};
 use crate::init::survey::{SourceType, SurveyedColumn};
 
-/// An alias may stand for itself, as in `sum(total) as total`.
-pub const MOST_ALIASES: usize = 8;
+/// An alias may stand for itself, as in `x + 1 as x` where no table has an `x`.
+pub const MOST_ALIASES: usize = 12;
 /// These functions give one of their arguments' values.
 const KEEP_TYPE: [&str; 10] =
     ["coalesce", "nullif", "greatest", "least", "min", "max", "lag", "lead", "first_value", "last_value"];
@@ -39,7 +39,7 @@ impl ValueKind {
         self <= Self::BigInt
     }
 
-    pub fn is_exact(self) -> bool {
+    pub fn is_fixed_point(self) -> bool {
         self <= Self::Decimal
     }
 
@@ -87,7 +87,13 @@ pub struct FoundColumn<'a> {
     pub column: &'a SurveyedColumn,
 }
 
-/// The names of a whole report. Its subqueries are not told apart.
+struct ValueOrigin<'e> {
+    expr: &'e Expr,
+    /// So many more may be followed from it.
+    aliases: usize,
+}
+
+/// The names of a whole report.
 pub struct ReportScope<'a> {
     pub tables: &'a [ReadTable],
     pub names: OwnNames,
@@ -95,6 +101,7 @@ pub struct ReportScope<'a> {
     qualifiers: Vec<(String, usize)>,
     /// Of selected values.
     aliases: Vec<(String, Expr)>,
+    subqueries: SubqueryValues,
 }
 
 struct ScopeSearch<'s, 'a> {
@@ -105,17 +112,7 @@ struct ScopeSearch<'s, 'a> {
 impl Visitor for ScopeSearch<'_, '_> {
     type Break = ();
 
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        for with in query.with.iter().flat_map(|with| &with.cte_tables) {
-            self.scope.add_column_list(&with.alias, &with.query);
-        }
-        ControlFlow::Continue(())
-    }
-
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
-        if let TableFactor::Derived { alias: Some(alias), subquery, .. } = factor {
-            self.scope.add_column_list(alias, subquery);
-        }
         if let TableFactor::Table { name, alias, .. } = factor
             && let Some(named) = named_table(name, self.report.server)
             && let Some(place) =
@@ -142,20 +139,15 @@ fn agreed<T: PartialEq>(mut all: impl Iterator<Item = Option<T>>) -> Option<T> {
 
 impl<'a> ReportScope<'a> {
     pub fn new(report: &Report, tables: &'a [ReadTable]) -> Self {
-        let mut scope = Self { tables, names: OwnNames::new(tables), qualifiers: Vec::new(), aliases: Vec::new() };
+        let mut scope = Self {
+            tables,
+            names: OwnNames::new(tables),
+            qualifiers: Vec::new(),
+            aliases: Vec::new(),
+            subqueries: SubqueryValues::new(&report.query),
+        };
         let _ = report.query.visit(&mut ScopeSearch { scope: &mut scope, report });
         scope
-    }
-
-    /// As in `with sales (seller, day) as (…)`.
-    fn add_column_list(&mut self, alias: &TableAlias, query: &Query) {
-        for (column, item) in selects(&query.body).iter().flat_map(|it| alias.columns.iter().zip(&it.projection)) {
-            let is_renamed = |value: &&Expr| {
-                as_column(value).is_none_or(|(_, name)| !name.value.eq_ignore_ascii_case(&column.name.value))
-            };
-            let value = selected_value(item).filter(is_renamed);
-            self.aliases.extend(value.map(|value| (column.name.value.clone(), value.clone())));
-        }
     }
 
     /// All that the name may mean.
@@ -219,49 +211,55 @@ impl<'a> ReportScope<'a> {
         let aliased = self.aliased(expr, aliases);
         match aliased.is_empty() {
             true => agreed(self.columns(expr).iter().map(|found| ValueKind::of_column(found.column))),
-            false => agreed(aliased.into_iter().filter(|it| *it != expr).map(|it| self.kind_within(it, aliases - 1))),
+            false => agreed(aliased.into_iter().map(|it| self.kind_within(it, aliases - 1))),
         }
     }
 
     /// The selected values that a name may mean. `aliases`: so many more may be followed.
     pub fn aliased(&self, expr: &Expr, aliases: usize) -> Vec<&Expr> {
-        let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
-        let is_of_table =
-            qualifier.is_some_and(|it| self.qualifiers.iter().any(|known| known.0.eq_ignore_ascii_case(&it.value)));
-        let may_be_alias = aliases > 0 && !is_of_table && (qualifier.is_some() || self.columns(expr).is_empty());
-        let meant = self.aliases.iter().filter(|it| may_be_alias && it.0.eq_ignore_ascii_case(&name.value));
-        meant.map(|(_, value)| value).collect()
+        let Some((qualifier, name)) = as_column(expr).filter(|_| aliases > 0) else { return Vec::new() };
+        let of_subqueries = self.subqueries.meant_by(expr);
+        if !of_subqueries.is_empty() || qualifier.is_some() || !self.columns(expr).is_empty() {
+            return of_subqueries;
+        }
+        self.aliases.iter().filter(|it| it.0.eq_ignore_ascii_case(&name.value)).map(|(_, value)| value).collect()
+    }
+
+    /// The columns and computed values that it takes its type from, through names and choices.
+    fn origins<'e>(&'e self, expr: &'e Expr, aliases: usize) -> Vec<ValueOrigin<'e>> {
+        let choices: Vec<&Expr> = match bare(expr) {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) if !self.aliased(expr, aliases).is_empty() => {
+                return self.aliased(expr, aliases).into_iter().flat_map(|it| self.origins(it, aliases - 1)).collect();
+            }
+            Expr::Case { conditions, else_result, .. } => {
+                conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect()
+            }
+            other => match as_call(other).filter(|call| KEEP_TYPE.contains(&call.name.as_str())) {
+                Some(call) => call.arguments,
+                None => return vec![ValueOrigin { expr: other, aliases }],
+            },
+        };
+        // A constant takes the type of the others.
+        choices.into_iter().filter(|it| as_value(it).is_none()).flat_map(|it| self.origins(it, aliases)).collect()
+    }
+
+    fn source_types(&self, expr: &Expr) -> Vec<SourceType> {
+        let of_origin = |origin: ValueOrigin<'_>| match origin.expr {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => {
+                self.columns(origin.expr).iter().map(|found| found.column.source_type).collect()
+            }
+            Expr::Cast { data_type: DataType::Varchar(_) | DataType::CharacterVarying(_), .. } => {
+                vec![SourceType::Varying]
+            }
+            Expr::Cast { data_type: DataType::Uuid, .. } => vec![SourceType::Uuid],
+            _ => vec![SourceType::Plain],
+        };
+        self.origins(expr, MOST_ALIASES).into_iter().flat_map(of_origin).collect()
     }
 
     /// `None`: it may have one of several.
     pub fn source_type(&self, expr: &Expr) -> Option<SourceType> {
-        self.source_type_within(expr, MOST_ALIASES)
-    }
-
-    fn source_type_within(&self, expr: &Expr, aliases: usize) -> Option<SourceType> {
-        // A constant takes the type of the others.
-        let of_choices = |choices: Vec<&Expr>| {
-            agreed(
-                choices.into_iter().filter(|it| as_value(it).is_none()).map(|it| self.source_type_within(it, aliases)),
-            )
-        };
-        match bare(expr) {
-            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(expr, aliases)[..] {
-                [] => agreed(self.columns(expr).iter().map(|found| Some(found.column.source_type))),
-                aliased => agreed(aliased.iter().map(|value| self.source_type_within(value, aliases - 1))),
-            },
-            Expr::Cast { data_type: DataType::Varchar(_) | DataType::CharacterVarying(_), .. } => {
-                Some(SourceType::Varying)
-            }
-            Expr::Cast { data_type: DataType::Uuid, .. } => Some(SourceType::Uuid),
-            Expr::Case { conditions, else_result, .. } => {
-                of_choices(conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect())
-            }
-            _ => match as_call(expr).filter(|call| KEEP_TYPE.contains(&call.name.as_str())) {
-                Some(call) => of_choices(call.arguments),
-                None => Some(SourceType::Plain),
-            },
-        }
+        agreed(self.source_types(expr).into_iter().map(Some))
     }
 
     /// Is it a `timestamptz` in PostgreSQL? `None`: that is not known.
@@ -270,27 +268,25 @@ impl<'a> ReportScope<'a> {
     }
 
     fn has_zone_within(&self, time: &Expr, aliases: usize) -> Option<bool> {
-        let has_zone = |part: &Expr| self.has_zone_within(part, aliases);
-        let of_choices = |all: Vec<&Expr>| agreed(all.into_iter().filter(|it| as_value(it).is_none()).map(has_zone));
-        match bare(time) {
-            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(time, aliases)[..] {
-                [] => agreed(self.columns(time).iter().map(|found| {
+        agreed(self.origins(time, aliases).into_iter().map(|origin| self.origin_has_zone(origin)))
+    }
+
+    fn origin_has_zone(&self, origin: ValueOrigin<'_>) -> Option<bool> {
+        let has_zone = |part: &Expr| self.has_zone_within(part, origin.aliases);
+        match origin.expr {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => {
+                agreed(self.columns(origin.expr).iter().map(|found| {
                     (ValueKind::of_column(found.column) == Some(ValueKind::Timestamp)).then_some(found.column.has_zone)
-                })),
-                aliased => agreed(aliased.iter().map(|value| self.has_zone_within(value, aliases - 1))),
-            },
+                }))
+            }
             Expr::Cast { data_type: DataType::Timestamp(_, zone), .. } => {
                 Some(matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone))
             }
             Expr::AtTimeZone { timestamp, .. } => has_zone(timestamp).map(|had_one| !had_one),
             Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, .. } => has_zone(left),
-            Expr::Case { conditions, else_result, .. } => {
-                of_choices(conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect())
-            }
-            _ => as_call(time).and_then(|call| match (call.name.as_str(), &call.arguments[..]) {
+            other => as_call(other).and_then(|call| match (call.name.as_str(), &call.arguments[..]) {
                 ("to_timestamp", _) => Some(true),
                 ("date_trunc", [_, time]) => has_zone(time),
-                (name, _) if KEEP_TYPE.contains(&name) => of_choices(call.arguments.clone()),
                 _ => None,
             }),
         }
@@ -298,23 +294,7 @@ impl<'a> ReportScope<'a> {
 
     /// May its type be `char(n)`?
     pub fn is_padded(&self, expr: &Expr) -> bool {
-        self.is_padded_within(expr, MOST_ALIASES)
-    }
-
-    fn is_padded_within(&self, expr: &Expr, aliases: usize) -> bool {
-        let is_padded = |part: &Expr| self.is_padded_within(part, aliases);
-        match bare(expr) {
-            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => match &self.aliased(expr, aliases)[..] {
-                [] => self.columns(expr).iter().any(|found| found.column.source_type == SourceType::Padded),
-                aliased => aliased.iter().any(|value| self.is_padded_within(value, aliases - 1)),
-            },
-            Expr::Case { conditions, else_result, .. } => {
-                conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).any(is_padded)
-            }
-            _ => as_call(expr).is_some_and(|call| {
-                KEEP_TYPE.contains(&call.name.as_str()) && call.arguments.into_iter().any(is_padded)
-            }),
-        }
+        self.source_types(expr).contains(&SourceType::Padded)
     }
 
     fn kind_of_call(&self, expr: &Expr, aliases: usize) -> Option<ValueKind> {

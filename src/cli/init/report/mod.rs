@@ -19,10 +19,12 @@ mod padding;
 mod quotients;
 pub mod shape;
 mod source_types;
+mod subqueries;
 mod syntax;
 #[cfg(test)]
 mod tests;
 mod times;
+mod unchecked;
 
 use std::ops::ControlFlow;
 

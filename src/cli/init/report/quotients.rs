@@ -55,7 +55,7 @@ fn stepped(expr: &Expr) -> Vec<&Expr> {
         Expr::Between { expr, low, high, .. } => vec![expr, low, high],
         Expr::Floor { expr, .. } | Expr::Ceil { expr, .. } | Expr::InList { expr, .. } => vec![expr],
         Expr::Cast { data_type: DataType::Numeric(ExactNumberInfo::None), .. } => Vec::new(),
-        Expr::Cast { expr, data_type, .. } if ValueKind::of_type(data_type).is_some_and(ValueKind::is_exact) => {
+        Expr::Cast { expr, data_type, .. } if ValueKind::of_type(data_type).is_some_and(ValueKind::is_fixed_point) => {
             vec![expr]
         }
         _ => arguments_of(expr, &STEPS),

@@ -7,7 +7,7 @@ use sqlparser::ast::{BinaryOperator, DataType, Expr, Value};
 
 use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared, equated, ordered, window_order};
-use super::syntax::{as_call, as_column, as_text, as_value, bare, is_constant};
+use super::syntax::{as_call, as_column, as_number, as_text, as_value, bare, is_constant};
 use crate::init::survey::SourceType;
 
 const OF_NUMBERS: [&str; 7] = ["sum", "avg", "abs", "round", "truncate", "mod", "sign"];
@@ -82,7 +82,9 @@ impl SourceTypes<'_> {
         };
         let uuid = misspelled(SourceType::Uuid, '-', &[8, 4, 4, 4, 12])
             .map(|it| format!("write the uuid {it} as the database prints it: in lower case, with its four hyphens"));
-        uuid.or_else(|| {
+        let is_short = |it: &&&Expr| as_number(it).or(as_text(it)).is_some_and(|digits| digits.len() < 4);
+        let year = self.first_of(&operands, SourceType::Year).and(operands.iter().find(is_short));
+        uuid.or(year.map(|it| format!("write the year {it} with four digits"))).or_else(|| {
             let time = misspelled(SourceType::TimeOfDay, ':', &[2, 2, 2])?;
             Some(format!("write the time {time} as the database prints it, like '09:30:00'"))
         })
@@ -104,6 +106,12 @@ impl SourceTypes<'_> {
         }
         if self.server != SourceKind::Postgres {
             return self.uncollated_remark(expr);
+        }
+        if matches!(expr, Expr::ILike { .. }) || !arguments_of(expr, &["lower", "upper"]).is_empty() {
+            return Some(
+                "lower, upper and ilike know the case of all letters here. A database with the locale C knows only A to Z"
+                    .into(),
+            );
         }
         let is_collated = |operand: &&Expr| {
             !is_constant(operand)

@@ -13,7 +13,7 @@ const TABLES: [(&str, &str); 3] = [
     (
         "orders",
         "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
-         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double",
+         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double season:year(4)",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
     ("rates", "id:int code:varchar(5)"),
@@ -353,6 +353,45 @@ fn a_type_is_followed_through_a_list_of_names_and_through_functions() {
         let sql = format!("select seller_id, paid_at, round(x) total from (select *, {double} as x from orders) o");
         assert_has(&sql, &["= 0.5", "!error"]);
     }
+}
+
+#[test]
+fn a_name_means_the_value_of_its_subquery_also_if_a_column_has_that_name() {
+    let inner = "select seller_id, total, paid_at::timestamptz as paid_at, note::uuid as note, cents * 0.5 as cents from orders";
+    for from in [format!("({inner}) s"), format!("(select * from ({inner}) a) s"), "orders s".to_owned()] {
+        let with = if from == "orders s" { format!("with orders as ({inner})") } else { String::new() };
+        let sales = |amount: &str, condition: &str| {
+            format!("{with} select seller_id, s.paid_at, {amount} as total from {from} where {condition}")
+        };
+        assert_has(&sales("cents / 2", "paid_at at time zone 'UTC' > '2026-01-01'"), &["!error", "!trunc("]);
+        assert_has(&sales("s.total", "s.note = 'A'"), &["write the uuid"]);
+    }
+    assert_has(
+        "select seller_id, paid_at, sum(s.cents) / 2 as cents from (select * from orders) s group by 1, 2",
+        &["trunc("],
+    );
+}
+
+#[test]
+fn whatever_is_not_known_to_equal_the_database_is_named() {
+    let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
+    for condition in
+        ["cast(cents as unsigned) > 5", "note = 5", "paid_at > 20260101", "note regexp 'a'", "hex(id) = '1'"]
+    {
+        assert!(of(condition).contains("by its own rules") || of(condition).starts_with("error"), "{condition}");
+    }
+    assert!(of("cast(cents as unsigned) > 5 and hex(id) = '1'").contains(": CAST(cents AS UNSIGNED); hex()."));
+    let usual = of("status in ('paid', 'sent') and coalesce(refunded, 0) < total and paid_at >= '2026-01-01'");
+    assert!(!usual.contains("by its own rules") && !usual.contains("error"), "{usual}");
+}
+
+#[test]
+fn a_short_year_is_refused_and_what_depends_on_a_locale_or_on_a_change_of_clocks_is_named() {
+    let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
+    assert!(of("season in (2025, 26)").contains("write the year 26 with four digits"));
+    assert!(!of("season = 2026").contains("error"));
+    assert!(of("hour(paid_at) = 2").contains("skipped hour") && !of("hour(seen_at) = 2").contains("skipped hour"));
+    assert_has(&sales_where("note ilike 'ä%'"), &["the locale C"]);
 }
 
 #[test]

@@ -11,9 +11,13 @@ use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, visit_expres
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared};
-use super::syntax::{as_number, as_text, bare, call};
+use super::syntax::{as_column, as_number, as_text, bare, call};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
+
+/// Functions of a time of day, or of the hours between two times.
+const BY_THE_CLOCK: [&str; 8] =
+    ["hour", "time", "timestampdiff", "timestampadd", "timediff", "date_add", "date_sub", "convert_tz"];
 
 /// Turns a time without a zone that gets one, and is then shown in another, into `convert_tz`. An error says why it is refused.
 pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
@@ -67,6 +71,25 @@ pub fn fraction_remark(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind)
             .is_some_and(|unit| ["epoch", "second"].contains(&unit.to_lowercase().as_str())),
     };
     has_fraction.then(|| format!("{expr} gives whole seconds. The database keeps their fractions"))
+}
+
+/// holdfast keeps a time without a zone as an instant. So it has none in an hour that clocks skip, and counts real hours.
+pub fn clock_change_remark(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
+    let is_hours = |field: &DateTimeField| matches!(field, DateTimeField::Hour | DateTimeField::Epoch);
+    let times: Vec<&Expr> = match expr {
+        Expr::Extract { field, expr, .. } if is_hours(field) => vec![expr],
+        Expr::Cast { expr, data_type: DataType::Time(..), .. } => vec![expr],
+        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, .. } => vec![left],
+        Expr::AtTimeZone { timestamp, .. } => vec![timestamp],
+        _ => arguments_of(expr, &BY_THE_CLOCK),
+    };
+    let is_local = |time: &&Expr| scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true);
+    // One that is computed is named where it is.
+    let time = times.into_iter().filter(|time| as_column(time).is_some()).find(is_local)?;
+    Some(format!(
+        "{time} has no zone, and is kept as an instant of --timezone. If clocks change there, a time in the skipped hour \
+         is an hour later here, and a span across the change is an hour longer or shorter"
+    ))
 }
 
 /// Of MySQL, which computes with the digits of a time: January 31 plus 1 is 20260132.

@@ -1,0 +1,109 @@
+//! Names the parts of a report that holdfast computes by its own rules, which nothing has compared with the database's. Pure.
+//!
+//! Invariant: it lists what is checked, so whatever is new is named.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use holdfast_capture::source_settings::SourceKind;
+use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, UnaryOperator, visit_expressions};
+
+use super::Report;
+use super::kinds::{ReportScope, ValueKind};
+use super::operands::compared;
+use super::syntax::{as_call, as_text, is_constant};
+
+/// These give what the database gives, or another module translates, refuses or names the difference.
+const CHECKED_FUNCTIONS: &str = "\
+    sum count avg min max row_number rank dense_rank lag lead first_value last_value \
+    coalesce ifnull nullif if isnull greatest least abs sign round trunc truncate floor ceil ceiling mod \
+    concat concat_ws lower upper date year quarter month day dayofmonth datediff date_trunc to_timestamp \
+    hour minute date_add date_sub";
+
+fn is_checked_operator(operator: &BinaryOperator) -> bool {
+    use BinaryOperator::*;
+    matches!(operator, Plus | Minus | Multiply | Divide | Modulo | MyIntegerDivide | StringConcat | And | Or)
+        || matches!(operator, Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship)
+        || matches!(operator, Arrow | LongArrow | HashArrow | HashLongArrow | AtArrow)
+}
+
+fn is_checked_field(field: &DateTimeField) -> bool {
+    use DateTimeField::*;
+    matches!(field, Year | Quarter | Month | Day | Hour | Minute | Second | Epoch)
+}
+
+struct UncheckedParts<'a> {
+    scope: &'a ReportScope<'a>,
+    server: SourceKind,
+}
+
+impl UncheckedParts<'_> {
+    /// What to call it, if it is not checked.
+    fn name(&self, expr: &Expr) -> Option<String> {
+        use Expr::*;
+        match expr {
+            Function(function) => {
+                let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
+                (!CHECKED_FUNCTIONS.split(' ').any(|checked| checked == name)).then(|| format!("{name}()"))
+            }
+            BinaryOp { op, .. } if !is_checked_operator(op) => Some(format!("the operator {op}")),
+            UnaryOp { op, .. } if !matches!(op, UnaryOperator::Not | UnaryOperator::Minus | UnaryOperator::Plus) => {
+                Some(format!("the operator {op}"))
+            }
+            Extract { field, .. } => (!is_checked_field(field)).then(|| expr.to_string()),
+            Cast { expr: value, data_type, .. } => (!self.is_checked_cast(value, data_type)).then(|| expr.to_string()),
+            BinaryOp { .. } | Between { .. } | InList { .. } => self.mixes_kinds(expr).then(|| expr.to_string()),
+            Identifier(_) | CompoundIdentifier(_) | Value(_) | TypedString(_) | Interval(_) | Array(_) => None,
+            Nested(_) | UnaryOp { .. } | Case { .. } | Collate { .. } | AtTimeZone { .. } => None,
+            IsNull(_) | IsNotNull(_) | IsTrue(_) | IsNotTrue(_) | IsFalse(_) | IsNotFalse(_) => None,
+            IsDistinctFrom(..) | IsNotDistinctFrom(..) | AnyOp { .. } | AllOp { .. } => None,
+            Like { .. } | ILike { .. } | Floor { .. } | Ceil { .. } => None,
+            Subquery(_) | InSubquery { .. } | Exists { .. } => None,
+            _ => Some(expr.to_string()),
+        }
+    }
+
+    /// Each side has its own way to read and to print a value.
+    fn is_checked_cast(&self, value: &Expr, to: &DataType) -> bool {
+        if matches!(to, DataType::Unsigned | DataType::UnsignedInteger) {
+            return false;
+        }
+        match [self.scope.kind(value), ValueKind::of_type(to)] {
+            _ if is_constant(value) => true,
+            [Some(from), Some(to)] if from == to => true,
+            [Some(from), Some(to)] if from.is_number() && to.is_number() || from.is_time() && to.is_time() => true,
+            [Some(from), Some(ValueKind::Text)] => from.is_whole() || from == ValueKind::Date,
+            _ => matches!(to, DataType::JSON | DataType::JSONB | DataType::Binary(_)),
+        }
+    }
+
+    /// MySQL converts a text that meets a number or a time.
+    fn mixes_kinds(&self, expr: &Expr) -> bool {
+        let operands = match expr {
+            Expr::BinaryOp { op: BinaryOperator::Arrow | BinaryOperator::LongArrow, .. } => Vec::new(),
+            Expr::BinaryOp { left, right, .. } => vec![&**left, right],
+            _ => compared(expr),
+        };
+        let kinds = || operands.iter().filter_map(|operand| self.scope.kind(operand));
+        let is_text = |operand: &&Expr| as_text(operand).is_none() && self.scope.kind(operand) == Some(ValueKind::Text);
+        let has_text = operands.iter().any(is_text) && kinds().any(|kind| kind != ValueKind::Text);
+        let has_digits = kinds().any(ValueKind::is_time) && kinds().any(ValueKind::is_number);
+        self.server != SourceKind::Postgres && (has_text || has_digits)
+    }
+}
+
+pub fn remark(report: &Report, scope: &ReportScope<'_>) -> Option<String> {
+    let parts = UncheckedParts { scope, server: report.server };
+    let mut names = BTreeSet::new();
+    let _ = visit_expressions(&report.query, |expr| {
+        names.extend(parts.name(expr));
+        ControlFlow::<()>::Continue(())
+    });
+    (!names.is_empty()).then(|| {
+        format!(
+            "holdfast computes these by its own rules, which may differ from the database's for unusual values: {}. \
+             `holdfast prove` shows whether your rows have such values",
+            Vec::from_iter(names).join("; ")
+        )
+    })
+}

@@ -140,6 +140,7 @@ impl Rewriter<'_> {
             ));
         }
         json::refusal(expr).or_else(|| times::printed_refusal(expr, self.scope)).map_or(Ok(()), Err)?;
+        times::constant_refusal(expr, self.scope).map_or(Ok(()), Err)?;
         self.remarks.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)
     }

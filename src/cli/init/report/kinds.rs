@@ -153,16 +153,24 @@ impl<'a> ReportScope<'a> {
     /// All that the name may mean.
     pub fn columns(&self, expr: &Expr) -> Vec<FoundColumn<'a>> {
         let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
+        let found = |table: usize| Some(FoundColumn { table, column: self.tables[table].column(&name.value)? });
+        let among = |names: Vec<&String>| {
+            let is_named =
+                |table: &usize| names.iter().any(|it| it.eq_ignore_ascii_case(&self.tables[*table].name.table));
+            Some(Vec::from_iter((0..self.tables.len()).filter(is_named).filter_map(found)))
+                .filter(|all| !all.is_empty())
+        };
+        let nearest = self.subqueries.tables_around(expr).into_iter().find_map(among);
+        if let Some(nearest) = nearest.filter(|_| self.subqueries.meant_by(expr).is_empty()) {
+            return nearest;
+        }
         let is_meant = |written: &str| qualifier.is_some_and(|it| it.value.to_lowercase() == written.to_lowercase());
         let mut places: Vec<usize> = self.qualifiers.iter().filter(|it| is_meant(&it.0)).map(|it| it.1).collect();
         if places.is_empty() {
             places.extend(0..self.tables.len());
         }
         places.dedup();
-        places
-            .into_iter()
-            .filter_map(|table| Some(FoundColumn { table, column: self.tables[table].column(&name.value)? }))
-            .collect()
+        places.into_iter().filter_map(found).collect()
     }
 
     pub fn column(&self, expr: &Expr) -> Option<FoundColumn<'a>> {
@@ -211,7 +219,11 @@ impl<'a> ReportScope<'a> {
         let aliased = self.aliased(expr, aliases);
         match aliased.is_empty() {
             true => agreed(self.columns(expr).iter().map(|found| ValueKind::of_column(found.column))),
-            false => agreed(aliased.into_iter().map(|it| self.kind_within(it, aliases - 1))),
+            // A union's numbers widen.
+            false => self
+                .widest(aliased.iter().copied(), aliases - 1)
+                .filter(|kind| kind.is_number())
+                .or_else(|| agreed(aliased.iter().map(|it| self.kind_within(it, aliases - 1)))),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tells which value of a subquery a name in a report means. Pure.
+//! Tells which tables and subqueries a name in a report can come from. Pure.
 //!
 //! Invariant: a name is known by its place in the text, so one that a translation has added means no such value.
 
@@ -10,18 +10,20 @@ use sqlparser::tokenizer::Span;
 
 use super::syntax::{as_column, selected_value, selects};
 
-/// A subquery, or a `with` query, with the values that it selects by name.
+/// What a `from` names: a table, a subquery or a `with` query.
 #[derive(Clone)]
-struct Subquery {
+struct FromItem {
     name: String,
-    /// A union has a name once for each of its selects.
+    /// Those that it selects by name. A union has a name once for each of its selects.
     values: Vec<(String, Expr)>,
+    /// It has all columns of these.
+    tables: Vec<String>,
 }
 
 #[derive(Default)]
 pub struct SubqueryValues {
-    /// For each select, the subqueries in its `from`.
-    read: Vec<Vec<Subquery>>,
+    /// For each select, its `from`.
+    read: Vec<Vec<FromItem>>,
     /// For each name, the selects around it, as places in `read`. The innermost is the last.
     around: BTreeMap<Span, Vec<usize>>,
 }
@@ -29,7 +31,7 @@ pub struct SubqueryValues {
 #[derive(Default)]
 struct SubquerySearch {
     found: SubqueryValues,
-    withs: Vec<Subquery>,
+    withs: Vec<FromItem>,
     open_selects: Vec<usize>,
 }
 
@@ -52,7 +54,7 @@ impl SubquerySearch {
         }
     }
 
-    fn subquery(&mut self, alias: &TableAlias, query: &Query) -> Subquery {
+    fn subquery(&mut self, alias: &TableAlias, query: &Query) -> FromItem {
         let outer_withs = self.withs.len();
         self.add_withs(query);
         let selects = selects(&query.body);
@@ -62,23 +64,29 @@ impl SubquerySearch {
             None => name_of(first.get(at)?),
         };
         let mut values = Vec::new();
+        let mut tables = Vec::new();
         for select in &selects {
             for (at, item) in select.projection.iter().enumerate() {
                 match selected_value(item) {
                     Some(value) => values.extend(name_at(at).map(|name| (name, value.clone()))),
-                    None => values.extend(self.read_by(select).into_iter().flat_map(|inner| inner.values)),
+                    None => {
+                        for inner in self.read_by(select) {
+                            values.extend(inner.values);
+                            tables.extend(inner.tables);
+                        }
+                    }
                 }
             }
         }
         self.withs.truncate(outer_withs);
-        Subquery { name: alias.name.value.clone(), values }
+        FromItem { name: alias.name.value.clone(), values, tables }
     }
 
-    fn read_by(&mut self, select: &Select) -> Vec<Subquery> {
+    fn read_by(&mut self, select: &Select) -> Vec<FromItem> {
         factors(select).flat_map(|factor| self.of_factor(factor)).collect()
     }
 
-    fn of_factor(&mut self, factor: &TableFactor) -> Vec<Subquery> {
+    fn of_factor(&mut self, factor: &TableFactor) -> Vec<FromItem> {
         match factor {
             TableFactor::Derived { alias: Some(alias), subquery, .. } => vec![self.subquery(alias, subquery)],
             TableFactor::NestedJoin { table_with_joins: inner, .. } => {
@@ -86,14 +94,15 @@ impl SubquerySearch {
                 factors.flat_map(|factor| self.of_factor(factor)).collect()
             }
             TableFactor::Table { name, alias, .. } => {
-                let [name] = &name.0[..] else { return Vec::new() };
-                let is_meant =
-                    |with: &&Subquery| name.as_ident().is_some_and(|it| it.value.eq_ignore_ascii_case(&with.name));
-                let renamed = |with: &Subquery| Subquery {
-                    name: alias.as_ref().map_or(&with.name, |alias| &alias.name.value).clone(),
-                    values: with.values.clone(),
-                };
-                Vec::from_iter(self.withs.iter().rev().find(is_meant).map(renamed))
+                let Some(own) = name.0.last().and_then(|last| last.as_ident()) else { return Vec::new() };
+                let with = self
+                    .withs
+                    .iter()
+                    .rev()
+                    .find(|with| name.0.len() == 1 && own.value.eq_ignore_ascii_case(&with.name));
+                let table = || FromItem { name: String::new(), values: Vec::new(), tables: vec![own.value.clone()] };
+                let name = alias.as_ref().map_or(own, |alias| &alias.name).value.clone();
+                vec![FromItem { name, ..with.cloned().unwrap_or_else(table) }]
             }
             _ => Vec::new(),
         }
@@ -140,17 +149,29 @@ impl SubqueryValues {
         search.found
     }
 
+    /// For each select around the name, from the innermost on, what of its `from` the name may mean.
+    fn items_around<'s>(&'s self, expr: &Expr) -> Vec<Vec<&'s FromItem>> {
+        let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
+        let is_meant = |item: &&FromItem| qualifier.is_none_or(|it| it.value.eq_ignore_ascii_case(&item.name));
+        let around = self.around.get(&name.span).into_iter().flatten().rev();
+        around
+            .map(|select| Vec::from_iter(self.read[*select].iter().filter(is_meant)))
+            .filter(|items| !items.is_empty())
+            .collect()
+    }
+
     /// None, if it is a column of a table or an alias of its own select.
     pub fn meant_by(&self, expr: &Expr) -> Vec<&Expr> {
-        let Some((qualifier, name)) = as_column(expr) else { return Vec::new() };
-        let mut around = self.around.get(&name.span).into_iter().flatten().rev().map(|select| &self.read[*select]);
-        let subqueries: Vec<&Subquery> = match qualifier {
-            Some(qualifier) => {
-                Vec::from_iter(around.flatten().find(|it| it.name.eq_ignore_ascii_case(&qualifier.value)))
-            }
-            None => around.next().into_iter().flatten().collect(),
-        };
-        let values = subqueries.into_iter().flat_map(|subquery| &subquery.values);
+        let Some((_, name)) = as_column(expr) else { return Vec::new() };
+        let values = self.items_around(expr).into_iter().take(1).flatten().flat_map(|item| &item.values);
         values.filter(|(known, _)| known.eq_ignore_ascii_case(&name.value)).map(|(_, value)| value).collect()
+    }
+
+    /// For each select around the name, from the innermost on, the tables whose column it may be.
+    pub fn tables_around(&self, expr: &Expr) -> Vec<Vec<&String>> {
+        self.items_around(expr)
+            .into_iter()
+            .map(|items| items.into_iter().flat_map(|item| &item.tables).collect())
+            .collect()
     }
 }

@@ -373,11 +373,33 @@ fn a_name_means_the_value_of_its_subquery_also_if_a_column_has_that_name() {
 }
 
 #[test]
+fn a_column_keeps_its_type_though_a_subquery_reads_a_table_with_that_name() {
+    let sql = "select seller_id, paid_at, cents / 2 as total from orders where id in (select order_id from items where cents > 5)";
+    assert_has(sql, &["AS INT)", "!keeps its fraction"]);
+    let union = "select seller_id, paid_at, share v from orders union all select seller_id, paid_at, 0 from orders";
+    assert_has(&format!("select seller_id, paid_at, round(v) total from ({union}) sales"), &["= 0.5"]);
+}
+
+#[test]
+fn a_constant_or_a_zone_that_postgresql_reads_otherwise_is_refused() {
+    assert_has(&sales_where("paid_at::date < '2026-07-01 23:59:59'"), &["ignores the time of day"]);
+    assert_has(&sales_where("paid_at >= '2026-07-02T00:00:00Z'"), &["ignores the zone"]);
+    assert_has(&sales_where("seen_at at time zone 'CET' > paid_at"), &["what 'CET' means"]);
+    assert_has(&sales_where("seen_at >= '2026-07-02 00:00:00+02' and paid_at < '2026-07-02T10:00:00'"), &["!error"]);
+}
+
+#[test]
 fn whatever_is_not_known_to_equal_the_database_is_named() {
     let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
-    for condition in
-        ["cast(cents as unsigned) > 5", "note = 5", "paid_at > 20260101", "note regexp 'a'", "hex(id) = '1'"]
-    {
+    for condition in [
+        "cast(cents as unsigned) > 5",
+        "note = 5",
+        "paid_at > 20260101",
+        "note regexp 'a'",
+        "hex(id) = '1'",
+        "total * '1.19' > 3",
+        "cast(note as char) = 'a'",
+    ] {
         assert!(of(condition).contains("by its own rules") || of(condition).starts_with("error"), "{condition}");
     }
     assert!(of("cast(cents as unsigned) > 5 and hex(id) = '1'").contains(": CAST(cents AS UNSIGNED); hex()."));

@@ -11,7 +11,7 @@ use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, visit_expres
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared};
-use super::syntax::{as_column, as_number, as_text, bare, call};
+use super::syntax::{as_column, as_number, as_text, as_value, bare, call};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
@@ -22,14 +22,11 @@ const BY_THE_CLOCK: [&str; 8] =
 /// Turns a time without a zone that gets one, and is then shown in another, into `convert_tz`. An error says why it is refused.
 pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
     let Expr::AtTimeZone { timestamp, time_zone: to } = &*expr else { return Ok(()) };
+    check_zone(to)?;
     if let Expr::AtTimeZone { timestamp: local, time_zone: from } = bare(timestamp)
         && scope.has_zone(local) == Some(false)
     {
-        // PostgreSQL takes '+08:00' for eight hours behind UTC.
-        let is_offset = |zone: &str| zone.starts_with(|first: char| !first.is_alphabetic());
-        if let Some(offset) = [from, to].into_iter().filter_map(|zone| as_text(zone)).find(|zone| is_offset(zone)) {
-            return Err(format!("databases differ in what the offset '{offset}' means; name the zone"));
-        }
+        check_zone(from)?;
         *expr = call("convert_tz", [local, from, to].map(|argument| *argument.clone()));
         return Ok(());
     }
@@ -41,6 +38,36 @@ pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), Str
         )),
         None => Err(format!("in {expr}, cast {timestamp} to timestamptz or to timestamp, so that its type is known")),
     }
+}
+
+/// PostgreSQL takes '+08:00' for eight hours behind UTC, and 'CET' for an offset without summer time.
+fn check_zone(zone: &Expr) -> Result<(), String> {
+    match as_text(zone).filter(|name| !name.contains('/') && !["utc", "gmt"].contains(&name.to_lowercase().as_str())) {
+        Some(name) => Err(format!("databases differ in what '{name}' means; name the zone, as in 'Europe/Berlin'")),
+        None => Ok(()),
+    }
+}
+
+/// Of PostgreSQL, which gives a constant its partner's type, and drops what that type lacks.
+pub fn constant_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
+    let operands = match expr {
+        Expr::Cast { expr: value, .. } => vec![expr, value],
+        _ => [compared(expr), arguments_of(expr, &["coalesce", "greatest", "least"])].concat(),
+    };
+    let is_time = |operand: &&&Expr| scope.kind(operand).is_some_and(ValueKind::is_time);
+    let time = operands.iter().filter(is_time).max_by_key(|time| scope.kind(time))?;
+    let is_date = scope.kind(time) == Some(ValueKind::Date);
+    let is_dropped = |rest: &str| match is_date {
+        true => !rest.trim().is_empty(),
+        false => {
+            scope.has_zone(time) != Some(true) && rest.chars().skip(1).any(|it| it.is_alphabetic() || "+-".contains(it))
+        }
+    };
+    let constants =
+        operands.iter().filter(|operand| as_value(operand).is_some()).filter_map(|operand| as_text(operand));
+    let constant = constants.into_iter().find(|text| text.get("2026-01-01".len()..).is_some_and(is_dropped))?;
+    let part = if is_date { "time of day" } else { "zone" };
+    Some(format!("in {expr}, the database ignores the {part} of '{constant}', since {time} has none. Leave it out"))
 }
 
 /// Of PostgreSQL, which prints times and bools otherwise than holdfast does.

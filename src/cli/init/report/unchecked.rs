@@ -10,13 +10,13 @@ use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, UnaryOperato
 
 use super::Report;
 use super::kinds::{ReportScope, ValueKind};
-use super::operands::compared;
+use super::operands::{arguments_of, compared};
 use super::syntax::{as_call, as_text, is_constant};
 
 /// These give what the database gives, or another module translates, refuses or names the difference.
 const CHECKED_FUNCTIONS: &str = "\
     sum count avg min max row_number rank dense_rank lag lead first_value last_value \
-    coalesce ifnull nullif if isnull greatest least abs sign round trunc truncate floor ceil ceiling mod \
+    coalesce ifnull nullif if isnull greatest least abs round trunc truncate floor ceil ceiling mod \
     concat concat_ws lower upper date year quarter month day dayofmonth datediff date_trunc to_timestamp \
     hour minute date_add date_sub";
 
@@ -42,6 +42,7 @@ impl UncheckedParts<'_> {
     fn name(&self, expr: &Expr) -> Option<String> {
         use Expr::*;
         match expr {
+            _ if self.may_round_a_double(expr) => Some(expr.to_string()),
             Function(function) => {
                 let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
                 (!CHECKED_FUNCTIONS.split(' ').any(|checked| checked == name)).then(|| format!("{name}()"))
@@ -63,6 +64,17 @@ impl UncheckedParts<'_> {
         }
     }
 
+    /// PostgreSQL rounds a double's half to even, and makes a double of a whole number that it rounds.
+    fn may_round_a_double(&self, expr: &Expr) -> bool {
+        let kind = |value: &Expr| self.scope.kind(value);
+        let may_differ = match (expr, &arguments_of(expr, &["round", "trunc", "floor", "ceil", "ceiling"])[..]) {
+            (Expr::Floor { expr, .. } | Expr::Ceil { expr, .. }, _) => kind(expr).is_some_and(ValueKind::is_whole),
+            (_, [value]) => kind(value).is_none_or(ValueKind::is_whole),
+            _ => false,
+        };
+        self.server == SourceKind::Postgres && may_differ
+    }
+
     /// Each side has its own way to read and to print a value.
     fn is_checked_cast(&self, value: &Expr, to: &DataType) -> bool {
         if matches!(to, DataType::Unsigned | DataType::UnsignedInteger) {
@@ -70,6 +82,8 @@ impl UncheckedParts<'_> {
         }
         match [self.scope.kind(value), ValueKind::of_type(to)] {
             _ if is_constant(value) => true,
+            // It gives the text the connection's collation.
+            [Some(ValueKind::Text), Some(ValueKind::Text)] => self.server == SourceKind::Postgres,
             [Some(from), Some(to)] if from == to => true,
             [Some(from), Some(to)] if from.is_number() && to.is_number() || from.is_time() && to.is_time() => true,
             [Some(from), Some(ValueKind::Text)] => from.is_whole() || from == ValueKind::Date,
@@ -85,7 +99,9 @@ impl UncheckedParts<'_> {
             _ => compared(expr),
         };
         let kinds = || operands.iter().filter_map(|operand| self.scope.kind(operand));
-        let is_text = |operand: &&Expr| as_text(operand).is_none() && self.scope.kind(operand) == Some(ValueKind::Text);
+        // A constant that is compared takes its partner's type.
+        let is_converted = |operand: &Expr| as_text(operand).is_none() || compared(expr).is_empty();
+        let is_text = |operand: &&Expr| is_converted(operand) && self.scope.kind(operand) == Some(ValueKind::Text);
         let has_text = operands.iter().any(is_text) && kinds().any(|kind| kind != ValueKind::Text);
         let has_digits = kinds().any(ValueKind::is_time) && kinds().any(ValueKind::is_number);
         self.server != SourceKind::Postgres && (has_text || has_digits)

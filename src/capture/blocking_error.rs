@@ -4,11 +4,13 @@
 
 use std::sync::Arc;
 
+use arrow::error::ArrowError;
 use holdfast_model::mode::Tier;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::position::LogPlace;
+use super::rows::table_names::TableName;
 use holdfast_tiers::MissingDriver;
 
 /// Why a source is blocked, and how to unblock it.
@@ -138,5 +140,29 @@ impl WorkError {
 impl From<BlockingError> for WorkError {
     fn from(stop: BlockingError) -> Self {
         Self::Blocked(stop)
+    }
+}
+
+impl From<ArrowError> for WorkError {
+    fn from(error: ArrowError) -> Self {
+        Self::Failed(format!("rows cannot be compared: {error}"))
+    }
+}
+
+/// Why a table's rows cannot be had as of a position.
+#[derive(Debug, Error)]
+pub enum SnapshotFailure {
+    #[error("{}", .0.to_text())]
+    Work(WorkError),
+    /// What was read so far is of no use.
+    #[error("{0}")]
+    LostProgress(String),
+    #[error("the database has {0} otherwise than its log says")]
+    OtherDefinition(TableName),
+}
+
+impl From<WorkError> for SnapshotFailure {
+    fn from(error: WorkError) -> Self {
+        Self::Work(error)
     }
 }

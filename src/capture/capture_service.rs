@@ -80,8 +80,9 @@ impl CaptureHandle {
         let (parked, differed) =
             (table_orders_service::parked(&self.parts), table_orders_service::differed(&self.parts));
         let rows_without_owner = table_orders_service::rows_without_owner(&self.parts);
+        let readings = table_orders_service::readings(&self.parts);
         let report = self.reports.borrow().clone();
-        CaptureReport { parked: parked.or(report.parked), differed, rows_without_owner, ..report }
+        CaptureReport { parked: parked.or(report.parked), differed, rows_without_owner, readings, ..report }
     }
 
     /// Notes an order about its tables, and gives their state.
@@ -119,11 +120,16 @@ impl CaptureHandle {
 
 /// Starts a source on the current runtime.
 pub fn start(parts: CaptureParts) -> CaptureHandle {
+    let source = open_source(&parts.source, parts.password.as_deref(), &parts.settings, parts.clock.clone());
+    start_with(parts, source)
+}
+
+/// As `start`, over any database.
+pub fn start_with(parts: CaptureParts, source: Result<Arc<dyn ChangeSource>, BlockingError>) -> CaptureHandle {
     let (orders, order) = mpsc::channel(4);
     let (report, reports) =
         watch::channel(CaptureReport { source: parts.source.name.clone(), ..CaptureReport::default() });
     let (end, stop_signal) = watch::channel(false);
-    let source = open_source(&parts.source, parts.password.as_deref(), &parts.settings, parts.clock.clone());
     let log_watch =
         source.clone().map(|source| RetainedLogWatch { parts: parts.clone(), source, report: report.clone() }.run());
     let task = match parts.source.kafka.clone() {

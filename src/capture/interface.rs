@@ -13,6 +13,8 @@ use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
+use crate::chunks::key_bound::KeyBound;
+use crate::chunks::seen_changes::{CommittedIds, SeenCommits};
 use crate::join::key_match::KeyMatch;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
@@ -73,6 +75,16 @@ pub enum FitFor {
     FirstReading,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotPurpose {
+    /// Its rows may be read, and the log may begin at its place.
+    Reading,
+    /// It runs beside the log, and must not hold up a migration.
+    Verification,
+    /// No row is read, and the log comes from an earlier place. So it need not wait for open transactions.
+    Definitions,
+}
+
 /// A connection to one server. The defaults are for a primary that hides no table, and whose log goes on nowhere else.
 pub trait SourceSession: Send + Sync {
     /// Tells it from other servers.
@@ -116,8 +128,14 @@ pub trait SourceSession: Send + Sync {
         Box::pin(async { Err(BlockingError::lost_log("no single part of this log can be skipped").into()) })
     }
 
-    /// One that `verifies` runs beside the log, and must not hold up a migration.
-    fn snapshot(self: Box<Self>, tables: Vec<CapturedTable>, verifies: bool) -> Work<'static, Box<dyn SourceSnapshot>>;
+    fn snapshot(
+        self: Box<Self>,
+        tables: Vec<CapturedTable>,
+        purpose: SnapshotPurpose,
+    ) -> Work<'static, Box<dyn SourceSnapshot>>;
+
+    /// Only while the table's log is followed.
+    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>>;
 
     /// Changes up to `at.position` are left out.
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError>;
@@ -145,6 +163,45 @@ pub trait SourceSnapshot: Send {
     }
 
     fn end(self: Box<Self>) -> Work<'static, ()>;
+}
+
+pub struct ChunkStart {
+    pub seen: SeenCommits,
+    /// The `[[table]]`'s columns by which it can be read in ranges. If there are none, one chunk has all rows.
+    pub order: Vec<usize>,
+    /// Of the whole table, by the server's statistics.
+    pub estimated_rows: Option<u64>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ChunkRange {
+    pub order: Vec<usize>,
+    /// The lowest key.
+    pub from: Option<KeyBound>,
+    /// With one, the rows come in the order of their keys.
+    pub limit: Option<u64>,
+}
+
+/// Reads one `[[table]]` in transactions that follow each other. It is of no use after an error.
+pub trait SourceChunks: Send {
+    /// Before the first chunk. Waits for open transactions whose changes of the table the log may leave out.
+    fn await_writers(&mut self) -> Work<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn begin(&mut self) -> Work<'_, ChunkStart>;
+
+    /// Ends the transaction, too. Gives a place behind all commits that it has seen.
+    fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace>;
+
+    /// Once the log has passed that place. Fails unless the server has run ever since, because a crash may take back commits that the
+    /// chunk has seen. Names a table as `SourceSnapshot::differs_from` does.
+    fn confirm<'a>(&'a mut self, followed: &'a [DefinedTable]) -> Work<'a, Option<TableName>>;
+
+    /// The labels with a question mark that rows have had since the last call.
+    fn take_confirmed_labels(&mut self) -> BTreeSet<ShownLabel> {
+        BTreeSet::new()
+    }
 }
 
 pub trait SnapshotSink: Send {
@@ -175,6 +232,8 @@ pub struct CutChanges {
     pub is_commit: bool,
     /// By table.
     pub rows: Vec<Vec<PartitionBuffer>>,
+    /// Those of these rows, and perhaps others.
+    pub ids: CommittedIds,
     pub deletes: Vec<ParentDelete>,
     /// An update is one.
     pub changes: u64,

@@ -9,6 +9,8 @@
 //!                                       ╰─ definition (what a statement does to a table)               checkpoint
 //! ```
 //!
+//! `chunks` reads a table while its log is followed.
+//!
 //! For PostgreSQL, `postgres` and `pgoutput` take the places of `mysql` and `binlog`.
 //!
 //! While mq refuses batches, they go to the gates of their partitions first, and to mq later
@@ -26,6 +28,7 @@ pub mod source_settings;
 pub mod blocking_error;
 pub mod cascade;
 pub mod checkpoint;
+pub mod chunks;
 pub mod compare;
 pub mod join;
 pub mod log_owner;

@@ -12,6 +12,7 @@ use futures::future::{self, BoxFuture, FutureExt};
 use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast_capture::checkpoint::{Checkpoint, CheckpointStore};
+use holdfast_capture::compare::comparison_service::ComparingThread;
 use holdfast_capture::compare::counted_service::CountedSide;
 use holdfast_capture::rows::captured_table::CapturedTable;
 use holdfast_capture::settings::Settings;
@@ -273,6 +274,7 @@ impl Captures {
             metrics: shared.metrics.clone(),
             known_zones: BTreeMap::new(),
             known: KnownTables::default(),
+            beside: Arc::default(),
             counted: self.counted(name, configured.catalog),
             join_folder: Some(shared.join_folder.clone()),
         }))
@@ -368,6 +370,7 @@ impl Captures {
             source: source.into(),
             catalog,
             folder: folder.clone(),
+            thread: ComparingThread::Pool,
         })
     }
 

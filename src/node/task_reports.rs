@@ -170,7 +170,7 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
     let state = match report.state {
         "ended" => TaskState::Fenced,
         _ if report.log_warning.is_some() => TaskState::Failing,
-        "following" if report.parked.is_some() => TaskState::Failing,
+        "following" | "snapshot" if report.parked.is_some() => TaskState::Failing,
         "following" => TaskState::Running,
         "pausing" | "stopped" => TaskState::Failing,
         _ => TaskState::Catching,
@@ -178,7 +178,9 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
     let detail = [&report.reason, &report.parked, &report.unreadable].into_iter().flatten().next();
     let detail =
         report.log_warning.iter().chain(detail).cloned().reduce(|first, next| format!("{first}. Also: {next}"));
-    let detail = detail.unwrap_or_else(|| report.state.to_owned());
+    let readings = report.readings.iter().map(|(table, progress)| format!("reads {table}: {progress}"));
+    let readings = readings.reduce(|first, next| format!("{first}; {next}"));
+    let detail = detail.or(readings).unwrap_or_else(|| report.state.to_owned());
     let as_of_ms = Some(report.at_ms).filter(|at_ms| *at_ms > 0);
     TaskReport {
         epoch: *epoch,

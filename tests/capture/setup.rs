@@ -161,6 +161,7 @@ impl Setup {
             metrics: Metrics::default(),
             known_zones: BTreeMap::new(),
             known: Default::default(),
+            beside: Default::default(),
             counted: None,
             join_folder: None,
         });

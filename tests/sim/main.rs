@@ -25,6 +25,7 @@ mod owner_reads;
 mod plan;
 mod query_client;
 mod random;
+mod readings;
 mod seeds;
 mod shop;
 mod standbys;

@@ -12,6 +12,8 @@ use crate::rows::column_conversion::DeclaredColumn;
 pub struct CreatedTable {
     pub definition: TableDefinition,
     pub foreign_keys: Vec<ForeignKey>,
+    /// Its first columns, as far as the index has their whole values in ascending order.
+    pub primary_key: Vec<String>,
 }
 
 /// `columns` are those that the server lists, `text` the words of `show create table`.
@@ -56,7 +58,18 @@ pub fn describe(columns: Vec<DeclaredColumn>, charset: Option<String>, text: &[W
     let mut definition = TableDefinition { columns, charset, hidden: hidden as u16, row_end };
     definition.refer_to(&referenced(listed, options));
     let foreign_keys = parts.iter().filter_map(|part| ForeignKey::parse(part)).collect();
-    CreatedTable { definition, foreign_keys }
+    CreatedTable {
+        definition,
+        foreign_keys,
+        primary_key: parts.iter().find_map(|part| primary_key(part)).unwrap_or_default(),
+    }
+}
+
+fn primary_key(entry: &[Word]) -> Option<Vec<String>> {
+    let [primary, key, rest @ ..] = entry else { return None };
+    let (columns, _) = within(rest).filter(|_| primary.keyword() == "primary" && key.keyword() == "key")?;
+    let name = |column: &[Word]| if let [name] = column { name.name().map(str::to_owned) } else { None };
+    Some(parts(columns).into_iter().map_while(name).collect())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 pub mod acks;
 mod later_fields;
 pub mod memory;
+pub mod pending;
 pub mod resume;
 pub mod retraction;
 pub mod rewind_offsets;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
+use crate::checkpoint::pending::PendingReading;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
@@ -52,7 +54,7 @@ pub struct Checkpoint {
 pub type Generations = BTreeMap<String, TableGeneration>;
 
 /// Tells the readings of a table apart.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TableGeneration {
     /// With a higher one, the table begins from scratch.
     pub number: u32,
@@ -84,6 +86,9 @@ pub type TableReadings = BTreeMap<String, TableReading>;
 pub struct TableReading {
     /// A hash of its configuration. `None`: it has to be read.
     pub rules: Option<u64>,
+    /// The reading that goes on beside the log. The table has no `rules` meanwhile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending: Option<PendingReading>,
     /// The `[[table]]`'s zone. Only a change of it replaces the zone in which the table was read so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_zone: Option<String>,

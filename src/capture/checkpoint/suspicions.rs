@@ -113,6 +113,11 @@ impl TableSuspicions {
         Self { last_number: self.last_number, open, inserts: UnsettledInserts::default() }
     }
 
+    /// What outlasts the start of a comparison beside the log. That one settles the inserts.
+    pub fn before_comparison(&self) -> Self {
+        Self { inserts: self.inserts.clone(), ..self.after_reading() }
+    }
+
     /// To be called before a reading, which seals the gap.
     pub fn accept_ambiguity(&mut self) {
         self.open.remove(&AMBIGUOUS);

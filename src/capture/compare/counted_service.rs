@@ -12,12 +12,12 @@ use holdfast_model::id::PartitionId;
 use holdfast_model::schema::Table;
 use holdfast_rpc::counted_service::{CountedTables, ReadCounted};
 use holdfast_rpc::counted_table::CountedTable;
-use holdfast_runtime::clock::instant;
+use holdfast_runtime::clock::timer_instant;
 use holdfast_tiers::archive::file_service::{self, OffThread};
 use holdfast_tiers::cold::{Cold, PartitionFiles};
 
 use super::compared_rows::{ComparedRows, ComparedSide};
-use super::comparison_service::{GROUP_ROWS, TableComparison};
+use super::comparison_service::{ComparingThread, GROUP_ROWS, TableComparison};
 use crate::blocking_error::WorkError;
 use crate::rows::shard::SourceShard;
 
@@ -33,11 +33,12 @@ pub struct CountedSide {
     pub source: Arc<str>,
     /// For temporary files.
     pub folder: PathBuf,
+    pub thread: ComparingThread,
 }
 
 impl CountedSide {
     pub fn comparison(&self, table: &Arc<Table>) -> Result<TableComparison, WorkError> {
-        TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)
+        Ok(TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)?.on(self.thread))
     }
 
     pub fn shard(&self, table: &Table) -> Option<SourceShard> {
@@ -56,7 +57,7 @@ impl CountedSide {
         most: Duration,
         is_ready: impl Fn(&CountedTable) -> bool,
     ) -> Result<CountedTable, WorkError> {
-        let begun = instant();
+        let begun = timer_instant();
         loop {
             let read = self.request(table, partition, false);
             let reason = match self.owners.read(read).await {

@@ -48,11 +48,15 @@ pub fn difference(
     };
     let mut order: Vec<usize> = (0..all.num_rows()).collect();
     order.sort_unstable_by_key(|row| (keys.row(*row), values.row(*row)));
-    let version = |same: &[usize]| RowVersion {
-        row: same[0],
-        time: times[same[0]],
-        lacking: same.iter().map(|row| if *row < in_database { weights[*row] } else { -weights[*row] }).sum(),
-        is_in_database: same.iter().any(|row| *row < in_database),
+    let version = |same: &[usize]| {
+        let sum = |of_database: bool| -> i64 {
+            same.iter().filter(|row| (**row < in_database) == of_database).map(|row| weights[*row]).sum()
+        };
+        let time = times[same[0]];
+        // A change was taken back from a chunk that lacks its row. If the row is old, it was archived in between.
+        let least = if table.history.is_archived(time, archived.at_us) { 0 } else { i64::MIN };
+        let of_database = sum(true).max(least);
+        RowVersion { row: same[0], time, lacking: of_database - sum(false), is_in_database: of_database > 0 }
     };
     let (mut kept, mut changes, mut versions) = (Vec::new(), Vec::new(), Vec::new());
     let mut is_ambiguous = false;
@@ -124,7 +128,8 @@ pub struct InsertTraces {
 
 impl InsertTraces {
     pub fn add(&mut self, table: &Table, rows: &RecordBatch, archived: &ArchivingRule) -> Result<(), ArrowError> {
-        for (row, time) in traced(table, rows)?.into_iter().zip(row_times(rows.column(table.time))) {
+        let all = traced(table, rows)?.into_iter().zip(row_times(rows.column(table.time)));
+        for ((row, time), _) in all.zip(weights(rows).unwrap_or_default()).filter(|(_, weight)| **weight > 0) {
             if time.is_some_and(|time| archived.inserts.compared.is_listed(KeyAtTime { identity: row.identity, time }))
             {
                 self.listed.push(row);
@@ -163,14 +168,15 @@ pub fn parts(table: &Table, rows: &RecordBatch, most_rows: usize) -> Result<Vec<
     Ok(parts)
 }
 
-/// All rows get one position, so that they count together or not at all.
+/// `rows`: the table's columns, the weight, and perhaps more. All get one position, so that they count together or not at all.
 pub fn at_position(
     table: &Table,
     (partition, rows): (PartitionId, &RecordBatch),
     position: Position,
 ) -> Result<PartitionBuffer, ArrowError> {
     let positions = Decimal128Array::from_value(position.0 as i128, rows.num_rows()).with_precision_and_scale(38, 0)?;
-    let columns = rows.columns().iter().cloned().chain([Arc::new(positions) as ArrayRef]).collect();
+    let columns =
+        rows.columns()[..=table.columns.len()].iter().cloned().chain([Arc::new(positions) as ArrayRef]).collect();
     let rows = RecordBatch::try_new(body_schema(table, true, true), columns)?;
     Ok(PartitionBuffer { partition, changes: rows.num_rows() as u32, hours: hours(rows.column(table.time)), rows })
 }

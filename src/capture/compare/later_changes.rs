@@ -24,11 +24,14 @@ pub struct LaterChanges {
 }
 
 impl LaterChanges {
-    /// Those after `from`, up to `to`.
-    pub fn new(source: SourceId, from: Position, to: Position) -> Self {
-        let mut done = Progress::default();
-        done.add(Span::new(Position::ZERO, from), 0);
-        done.add(Span::new(to, Position::LAST), 0);
+    /// Those in these spans, which are in order.
+    pub fn within(source: SourceId, spans: &[Span]) -> Self {
+        let (mut done, mut from) = (Progress::default(), Position::ZERO);
+        for span in spans.iter().filter(|span| !span.is_empty()) {
+            done.add(Span::new(from, span.from), 0);
+            from = span.to;
+        }
+        done.add(Span::new(from, Position::LAST), 0);
         Self { source, done }
     }
 

@@ -7,7 +7,7 @@ use arrow::array::{ArrayRef, AsArray, Date32Array, Int64Array, RecordBatch};
 use arrow::datatypes::{Date32Type, Int64Type};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{Key, PartitionId, SourceId};
-use holdfast_model::position::Position;
+use holdfast_model::position::{Position, Span};
 use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
 use holdfast_model::schema::Table;
 use holdfast_model::window::{Calendar, DAY_US};
@@ -177,7 +177,7 @@ fn changes_after_the_snapshot_are_undone_once_however_mq_has_them() {
         let mut cutter = BatchCutter::new(vec![(source.clone(), table.clone(), Position(from))], 1, 0);
         cutter.cut(0, Position(to), 1, vec![vec![rows.expect("rows")]], false).remove(0).batch
     };
-    let mut later = LaterChanges::new(source.clone(), Position(10), Position(40));
+    let mut later = LaterChanges::within(source.clone(), &[Span::new(Position(10), Position(40))]);
     let mut undone = Vec::new();
     for (from, at, to) in [(0, 10, 12), (20, 25, 30), (20, 25, 28), (30, 41, 50), (12, 20, 20)] {
         assert!(!later.is_complete());

@@ -65,6 +65,11 @@ impl UnsettledInserts {
         self.was_read_in_part || self.corrections.get(&partition) != self.settled_corrections.get(&partition)
     }
 
+    /// The comparison was a reading's. Corrections have another id since then, and count from 1 again.
+    pub fn settle_by_reading(&mut self) {
+        *self = Self { later: std::mem::take(&mut self.later), ..Self::default() };
+    }
+
     /// The comparison's corrections are counted.
     pub fn settle(&mut self) {
         self.compared = InsertedRows::default();

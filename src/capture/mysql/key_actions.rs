@@ -109,7 +109,11 @@ async fn described(
 ) -> Result<CreatedTable, WorkError> {
     match tables::exists(&session.source.client, &mut session.conn, name).await {
         Ok(true) => tables::describe(&session.source.client, &mut session.conn, name, None).await,
-        Ok(false) => Ok(CreatedTable { definition: TableDefinition::default(), foreign_keys: Vec::new() }),
+        Ok(false) => Ok(CreatedTable {
+            definition: TableDefinition::default(),
+            foreign_keys: Vec::new(),
+            primary_key: Vec::new(),
+        }),
         Err(WorkError::Blocked(error)) => {
             let reason = format!("{}, whose changes cascade to '{}'", error.reason, child.table.present_name);
             Err(BlockingError { reason, ..error }.into())

@@ -195,6 +195,7 @@ impl SourceLog for MysqlLog {
         let swapped = std::mem::take(&mut reader.mapping().sources_mut().swapped);
         CutChanges {
             to,
+            ids: Default::default(),
             lacking_partition: Default::default(),
             is_commit: without_time(to) == reader.resume().position(),
             rows: reader.cut(to),

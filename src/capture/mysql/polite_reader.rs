@@ -16,6 +16,8 @@ use crate::blocking_error::WorkError;
 use crate::rows::table_names::TableName;
 
 const PROBE_EVERY: Duration = Duration::from_millis(200);
+/// A chunk has ended by then, and has needed no second connection.
+const FIRST_PROBE: Duration = Duration::from_millis(600);
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 pub struct PoliteReader {
@@ -40,14 +42,16 @@ impl PoliteReader {
         }
     }
 
-    pub async fn end(mut self) -> Result<(), WorkError> {
-        let Some(mut conn) = self.conn.take() else { return Ok(()) };
-        self.client.ask(conn.query_drop("rollback")).await
+    /// Ends the transaction.
+    pub async fn end(mut self) -> Result<Conn, WorkError> {
+        let mut conn = self.conn.take().expect("only this takes it");
+        self.client.ask(conn.query_drop("rollback")).await.map(|()| conn)
     }
 }
 
 /// Without a further right, the only way to see a waiting statement is to queue up behind it.
 async fn probe(client: &SourceClient, tables: &[TableName]) -> Result<(), WorkError> {
+    tokio::time::sleep(FIRST_PROBE).await;
     let mut conn = client.connect().await?;
     client.ask(conn.query_drop("set session lock_wait_timeout = 1")).await?;
     loop {

@@ -10,6 +10,7 @@ use holdfast_model::position::Position;
 use mysql_async::Conn;
 use tracing::warn;
 
+use super::chunks::MysqlChunks;
 use super::failover::place_after;
 use super::log::MysqlLog;
 use super::log_check::{check_same_log, identity_at};
@@ -25,7 +26,9 @@ use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::LogCheckpoint;
 use crate::checkpoint::resume::Resume;
-use crate::interface::{FitFor, FollowedTable, Published, SourceLog, SourceSession, SourceSnapshot, Work};
+use crate::interface::{
+    FitFor, FollowedTable, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession, SourceSnapshot, Work,
+};
 use crate::join::key_match::KeyMatch;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
@@ -186,8 +189,17 @@ impl SourceSession for ServerSession {
         })
     }
 
-    fn snapshot(self: Box<Self>, tables: Vec<CapturedTable>, yields: bool) -> Work<'static, Box<dyn SourceSnapshot>> {
+    fn snapshot(
+        self: Box<Self>,
+        tables: Vec<CapturedTable>,
+        purpose: SnapshotPurpose,
+    ) -> Work<'static, Box<dyn SourceSnapshot>> {
+        let yields = purpose == SnapshotPurpose::Verification;
         Box::pin(async move { Ok(Box::new(MysqlSnapshot::begin(*self, tables, yields).await?) as _) })
+    }
+
+    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
+        Box::pin(async move { Ok(Box::new(MysqlChunks::new(*self, table)) as _) })
     }
 
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {

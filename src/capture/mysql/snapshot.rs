@@ -31,12 +31,17 @@ use crate::rows::cell::{Civil, SourceCell};
 use crate::rows::column_conversion::{ColumnConversion, DeclaredColumn, UsedColumn};
 use crate::rows::table_names::TableName;
 
+/// A transaction that sees some `[[table]]`s at one place in the log.
+pub struct BegunSnapshot {
+    start: SnapshotStart,
+    tables: Vec<(CapturedTable, Vec<FoundTable>)>,
+}
+
 pub struct MysqlSnapshot {
     source: MysqlSource,
     facts: Facts,
     reader: PoliteReader,
-    start: SnapshotStart,
-    tables: Vec<(CapturedTable, Vec<FoundTable>)>,
+    begun: BegunSnapshot,
     /// By table.
     confirmed: Vec<BTreeSet<ShownLabel>>,
 }
@@ -51,62 +56,101 @@ async fn check_unchanged(
     }
 }
 
+impl BegunSnapshot {
+    pub async fn new(session: &mut ServerSession, captured: Vec<CapturedTable>) -> Result<Self, WorkError> {
+        let (mut tables, mut locked) = (Vec::new(), BTreeSet::new());
+        for captured in captured {
+            let found = session.tables_of(&captured, false).await?;
+            if session.facts.cascades_pass_locks() {
+                locked.extend(key_actions::cascading_tables(session, &captured, &found).await?);
+            }
+            locked.extend(found.iter().map(|it| it.name.clone()));
+            tables.push((captured, found));
+        }
+        let ServerSession { source, conn, facts } = session;
+        let start =
+            snapshot_start::begin(&source.client, conn, facts, &Vec::from_iter(locked), &source.settings).await?;
+        for table in &tables {
+            check_unchanged(session, table).await?;
+        }
+        Ok(Self { start, tables })
+    }
+
+    pub fn place(&self) -> LogPlace {
+        self.start.end.place
+    }
+
+    pub fn found(&self, table: usize) -> &[FoundTable] {
+        &self.tables[table].1
+    }
+
+    pub fn names(&self) -> Vec<TableName> {
+        self.tables.iter().flat_map(|(_, found)| found).map(|it| it.name.clone()).collect()
+    }
+
+    /// As `SourceSnapshot::differs_from`.
+    pub async fn differs_from(
+        &self,
+        source: &MysqlSource,
+        facts: &Facts,
+        table: usize,
+        followed: &[DefinedTable],
+    ) -> Result<Option<TableName>, WorkError> {
+        let ((captured, found), position) = (&self.tables[table], self.place().position());
+        let followed: Vec<_> = followed.iter().filter(|it| it.since <= position).cloned().collect();
+        let own = tables::defined(captured, found, position)?;
+        let other = other_definition(&captured.table, [&own, &followed], facts.name_case()).cloned();
+        if other.is_some() {
+            // The follower is further, and may know of a later migration.
+            check_unchanged(&mut source.session().await?, &self.tables[table]).await?;
+        }
+        Ok(other)
+    }
+}
+
 impl MysqlSnapshot {
     pub async fn begin(
         mut session: ServerSession,
         captured: Vec<CapturedTable>,
         yields: bool,
     ) -> Result<Self, WorkError> {
-        let (mut tables, mut locked) = (Vec::new(), BTreeSet::new());
-        for captured in captured {
-            let found = session.tables_of(&captured, false).await?;
-            if session.facts.cascades_pass_locks() {
-                locked.extend(key_actions::cascading_tables(&mut session, &captured, &found).await?);
-            }
-            tables.push((captured, found));
-        }
-        let names: Vec<TableName> = tables.iter().flat_map(|(_, found)| found).map(|it| it.name.clone()).collect();
-        locked.extend(names.iter().cloned());
-        let ServerSession { source, conn, facts } = &mut session;
-        let start =
-            snapshot_start::begin(&source.client, conn, facts, &Vec::from_iter(locked), &source.settings).await?;
-        for table in &tables {
-            check_unchanged(&mut session, table).await?;
-        }
+        let confirmed = vec![BTreeSet::new(); captured.len()];
+        let begun = BegunSnapshot::new(&mut session, captured).await?;
         let ServerSession { source, mut conn, facts } = session;
         source.client.ask(conn.query_drop("set character_set_results = binary")).await?;
-        let reader = PoliteReader::new(&source.client, conn, if yields { &names } else { &[] });
-        Ok(Self { source, facts, reader, start, confirmed: vec![BTreeSet::new(); tables.len()], tables })
+        let reader = PoliteReader::new(&source.client, conn, &if yields { begun.names() } else { Vec::new() });
+        Ok(Self { source, facts, reader, begun, confirmed })
     }
 }
 
 impl SourceSnapshot for MysqlSnapshot {
     fn place(&self) -> LogPlace {
-        self.start.end.place
+        self.begun.place()
     }
 
     fn resume(&mut self) -> Work<'_, Resume> {
         Box::pin(async move {
             let mut all = Vec::new();
-            for (captured, found) in &self.tables {
+            for (captured, found) in &self.begun.tables {
                 all.extend(tables::defined(captured, found, self.place().position())?);
             }
             Ok(Resume {
                 tables: Arc::new(all),
-                ..resume_at(&self.source, &self.facts, &self.start.resume, self.place()).await?
+                ..resume_at(&self.source, &self.facts, &self.begun.start.resume, self.place()).await?
             })
         })
     }
 
     fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, must_count: bool) -> Work<'a, ()> {
-        let (client, (captured, found)) = (&self.source.client, &self.tables[table]);
+        let (client, (captured, found)) = (&self.source.client, &self.begun.tables[table]);
         let confirmed = &mut self.confirmed[table];
         Box::pin(self.reader.read(async move |conn| {
             for table in found {
-                let begun = instant();
-                let rows = read_rows(client, conn, (&table.name, &table.mapping(captured)?), sink, confirmed).await?;
+                let (begun, all) = (instant(), qualified(&table.name));
+                let rows =
+                    read_rows(client, conn, &table.name, &table.mapping(captured)?, &all, sink, confirmed).await?;
                 if must_count {
-                    check_count(conn, &table.name, rows, client.timeout + begun.elapsed() * 2).await?;
+                    check_count(conn, &table.name, &all, rows, client.timeout + begun.elapsed() * 2).await?;
                 }
             }
             Ok(())
@@ -114,17 +158,7 @@ impl SourceSnapshot for MysqlSnapshot {
     }
 
     fn differs_from<'a>(&'a mut self, table: usize, followed: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {
-        Box::pin(async move {
-            let ((captured, found), position) = (&self.tables[table], self.place().position());
-            let followed: Vec<_> = followed.iter().filter(|it| it.since <= position).cloned().collect();
-            let own = tables::defined(captured, found, position)?;
-            let other = other_definition(&captured.table, [&own, &followed], self.facts.name_case()).cloned();
-            if other.is_some() {
-                // The follower is further, and may know of a later migration.
-                check_unchanged(&mut self.source.session().await?, &self.tables[table]).await?;
-            }
-            Ok(other)
-        })
+        Box::pin(self.begun.differs_from(&self.source, &self.facts, table, followed))
     }
 
     fn confirmed_labels(&self, table: usize) -> BTreeSet<ShownLabel> {
@@ -132,14 +166,17 @@ impl SourceSnapshot for MysqlSnapshot {
     }
 
     fn end(self: Box<Self>) -> Work<'static, ()> {
-        Box::pin(self.reader.end())
+        Box::pin(async { self.reader.end().await.map(drop) })
     }
 }
 
-async fn read_rows(
+/// `from`: what follows that word in the query.
+pub async fn read_rows(
     client: &SourceClient,
     conn: &mut Conn,
-    (name, mapping): (&TableName, &ColumnMapping),
+    name: &TableName,
+    mapping: &ColumnMapping,
+    from: &str,
     sink: &mut dyn SnapshotSink,
     confirmed: &mut BTreeSet<ShownLabel>,
 ) -> Result<u64, WorkError> {
@@ -151,7 +188,7 @@ async fn read_rows(
         _ => tables::quoted(&column.name),
     };
     let columns: Vec<String> = mapping.used.iter().zip(mapping.read_columns()).map(column).collect();
-    let query = format!("select {} from {}", columns.join(", "), qualified(name));
+    let query = format!("select {} from {from}", columns.join(", "));
     let (mut rows, mut count) = (client.ask(conn.exec_stream::<Row, _, _>(query, ())).await?, 0);
     let labels = UnsureLabels::new(name, mapping);
     while let Some(row) = client.ask(async { rows.next().await.transpose() }).await? {
@@ -165,8 +202,14 @@ async fn read_rows(
     sink.flush().await.map(|()| count)
 }
 
-async fn check_count(conn: &mut Conn, name: &TableName, sent: u64, most: Duration) -> Result<(), WorkError> {
-    let query = format!("select count(*) from {}", qualified(name));
+pub async fn check_count(
+    conn: &mut Conn,
+    name: &TableName,
+    from: &str,
+    sent: u64,
+    most: Duration,
+) -> Result<(), WorkError> {
+    let query = format!("select count(*) from {from}");
     match super::with_timeout(most, conn.query_first::<u64, _>(query)).await?.unwrap_or(0) {
         counted if counted == sent => Ok(()),
         counted => {

@@ -23,7 +23,15 @@ pub struct TableFingerprint {
     /// The versions of the captured columns, and from where on they have had them, and so their names.
     columns: (u64, Lsn),
     pub is_partitioned: bool,
+    /// By the oid of a partition of a table that archives: all its rows' times are before this, Unix microseconds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub time_bounds: BTreeMap<u32, i64>,
+    /// The latest partitions that have left the table with only archived rows. The log may still have changes of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    archived: Vec<u32>,
 }
+
+const MOST_ARCHIVED: usize = 256;
 
 fn hash(value: &impl Serialize) -> u64 {
     xxh3_64(&serde_json::to_vec(value).expect("it is plain data"))
@@ -55,6 +63,19 @@ impl TableFingerprint {
         new
     }
 
+    /// Lets the partitions go that the table has no more, if all their rows are from before this time. Those rows stay counted.
+    pub fn forget_archived(&mut self, now: &TableSetup<'_>, before_us: i64) {
+        let is_gone = |oid: &u32| now.trees.iter().all(|tree| tree.relations.binary_search(oid).is_err());
+        for (oid, _) in self.time_bounds.iter().filter(|(oid, bound)| **bound <= before_us && is_gone(oid)) {
+            self.archived.extend(self.relations.remove(oid).map(|_| *oid));
+        }
+        self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
+    }
+
+    pub fn has_archived(&self, oid: u32) -> bool {
+        self.archived.contains(&oid)
+    }
+
     /// An error says why it does not hold any more. Otherwise it holds if the partitions that are returned are empty.
     pub fn check(&self, now: &TableSetup<'_>) -> Result<Vec<u32>, String> {
         let (later, mut added) = (Self::new(now, self.since), Vec::new());
@@ -81,9 +102,22 @@ impl TableFingerprint {
         has_labels.then_some(added).ok_or_else(|| "a label of an enum was renamed".into())
     }
 
+    /// As `check`, for rows that were read by the names of their columns. Those must not have been swapped and swapped back.
+    pub fn check_unchanged(&self, now: &TableSetup<'_>) -> Result<(), String> {
+        self.check(now)?;
+        let has_same_columns = Self::new(now, self.since).columns.0 == self.columns.0;
+        has_same_columns.then_some(()).ok_or_else(|| "a captured column was altered".into())
+    }
+
+    /// Has it the other's relations and labels?
+    pub fn includes(&self, other: &Self) -> bool {
+        other.relations.iter().all(|(oid, (hash, _))| self.relations.get(oid).is_some_and(|own| own.0 == *hash))
+            && other.labels.keys().all(|label| self.labels.contains_key(label))
+    }
+
     /// Goes on with a catalog that has passed `check`. The log had this `end` after its new partitions were found empty.
     pub fn renew(&mut self, now: &TableSetup<'_>, end: Lsn) {
-        let mut later = Self { since: self.since, ..Self::new(now, end) };
+        let mut later = Self { since: self.since, archived: std::mem::take(&mut self.archived), ..Self::new(now, end) };
         // Only with several new labels can one have had another's text.
         if later.labels.len() == self.labels.len() + 1 {
             later.labels.values_mut().for_each(|from| *from = self.since);

@@ -18,7 +18,7 @@ use super::resume::{LastRead, TableFingerprints, other_log};
 use super::route::{RelationRoute, RouteTarget};
 use crate::blocking_error::BlockingError;
 use crate::interface::{CutChanges, FollowedTable};
-use crate::position::without_time;
+use crate::position::{LogPlace, without_time};
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::{ChangeWriter, RowImage};
 use crate::rows::notable::NotableRows;
@@ -56,6 +56,8 @@ pub struct WalReader {
     published: Lsn,
     /// With the number of its last row.
     open: Option<(CommitRecord, u32)>,
+    /// Of the transactions whose rows are not all cut.
+    ids: Vec<(LogPlace, u32)>,
     /// By `[[table]]` that archives: its last change in this transaction, if that was a delete. Relation and tuple.
     last_deletes: HashMap<usize, (u32, Vec<u8>)>,
     read_to: Position,
@@ -89,6 +91,7 @@ impl WalReader {
             received: Lsn(0),
             published: Lsn(0),
             open: None,
+            ids: Vec::new(),
             last_deletes: HashMap::new(),
             read_to: floor,
             cut_to: floor,
@@ -187,6 +190,9 @@ impl WalReader {
         }
         (self.expected, self.last, self.open) = (None, LastRead::Transaction(commit), Some((commit, 0)));
         self.last_deletes.clear();
+        if self.ids.last().is_none_or(|(last, _)| *last < commit.lsn.place()) {
+            self.ids.push((commit.lsn.place(), commit.xid));
+        }
         self.advance(commit.lsn)
     }
 
@@ -285,8 +291,11 @@ impl WalReader {
         let to = if waits { start.max(self.cut_to) } else { self.read_to };
         (self.cut_to, self.sizes) =
             (to, [BufferSize::default(), if waits { self.sizes[1] } else { BufferSize::default() }]);
+        let ids = self.ids[..].into();
+        self.ids.retain(|(place, _)| *place >= self.place.place());
         CutChanges {
             to,
+            ids,
             is_commit: without_time(to) == start,
             rows: self.tables.iter_mut().map(|table| table.buffer.cut_to(to, &mut self.notable)).collect(),
             changes: std::mem::take(&mut self.changes),

@@ -75,6 +75,8 @@ impl RouteTarget<'_> {
             Some(_) => Lsn::NEVER,
             // It has come and gone.
             None if self.captured.has(&name, NameCase::Matters) => Lsn::NEVER,
+            // It has gone before its last changes were read.
+            None if self.fingerprint.has_archived(oid) => Lsn::NEVER,
             // A former owner may have counted it as a partition that no checkpoint has.
             None if self.fingerprint.is_partitioned && indexes.is_some() => Lsn(published.0.saturating_add(1)),
             None => return None,

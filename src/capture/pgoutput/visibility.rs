@@ -13,6 +13,11 @@ pub struct SeenTransactions {
 }
 
 impl SeenTransactions {
+    /// Has it seen all that the other has?
+    pub fn include(&self, other: &Self) -> bool {
+        self.xmax >= other.xmax && self.running.iter().all(|id| *id >= other.xmax || other.running.contains(id))
+    }
+
     /// The log has only the lower half of an id, which wraps around.
     pub fn sees(&self, xid: u32) -> bool {
         (xid.wrapping_sub(self.xmax as u32) as i32) < 0 && self.running.iter().all(|running| *running as u32 != xid)

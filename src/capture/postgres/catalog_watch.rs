@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_model::window::DAY_US;
 use postgres_protocol::escape::escape_literal;
 
 use super::connection::{PostgresConnection, from_json};
@@ -119,12 +120,44 @@ impl CatalogWatch {
         let changed = |reason: String| BlockingError::read_again(Vec::new(), &reason);
         let trees = TableTree::all(catalog, captured)?;
         let setup = self.source.setup(catalog, &trees);
+        let archived_after_days = captured.table.history.archived_after_days().filter(|_| fingerprint.is_partitioned);
+        if let Some(days) = archived_after_days {
+            // The database's clock decides what is archived, as for a delete.
+            let now_us: i64 = connection.json("select (extract(epoch from now()) * 1e6)::int8").await?;
+            fingerprint.forget_archived(&setup, now_us - i64::from(days) * DAY_US);
+        }
         for oid in fingerprint.check(&setup).map_err(changed)? {
             if connection.query(&format!("select pg_relation_size({oid}::oid)")).await? != ["0"] {
                 return Err(changed(format!("{} is new, and has rows", catalog.relations[&oid].name)).into());
             }
         }
         fingerprint.renew(&setup, connection.json("select pg_current_wal_insert_lsn() - '0/0'").await?);
+        for tree in trees.iter().filter(|_| archived_after_days.is_some()) {
+            fingerprint.time_bounds.append(&mut time_bounds(connection, captured, tree).await?);
+        }
         Ok(trees)
     }
+}
+
+/// Of the partitions that are ranges of the `[[table]]`'s time, and of those below them. A time without a zone may be a day later.
+async fn time_bounds(
+    connection: &mut PostgresConnection,
+    captured: &CapturedTable,
+    tree: &TableTree,
+) -> Result<BTreeMap<u32, i64>, WorkError> {
+    let time = &tree.mapping.definition.columns[tree.mapping.used[captured.table.time].index];
+    let query = format!(
+        r"with recursive bounds (oid, bound) as (
+            select c.oid, substring(pg_get_expr(relpartbound, 0) from '\) TO \(''(\d{{4}}-[^'']*)''\)$')::timestamptz
+              from pg_class c, pg_inherits, pg_partitioned_table, pg_attribute
+             where c.oid = any (array{:?}::oid[]) and inhrelid = c.oid and partrelid = inhparent and partstrat = 'r' and partnatts = 1
+               and attrelid = partrelid and attnum = partattrs[0] and attname = {}
+               and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype, 'date'::regtype)
+            union select inhrelid, bound from bounds, pg_inherits where inhparent = oid)
+          select coalesce(json_object_agg(oid, (extract(epoch from bound + interval '1 day') * 1e6)::int8), '{{}}')
+            from (select oid, min(bound) bound from bounds where bound is not null group by oid) least_bounds",
+        tree.relations,
+        escape_literal(&time.name)
+    );
+    connection.json(&query).await
 }

@@ -126,7 +126,9 @@ impl PostgresLog {
         let ((output, messages), saved) = (mpsc::channel(1), watch::Sender::new(Lsn(0)));
         let alive = interval(source.settings.server_heartbeat.duration());
         let replication = (replication, facts.pid);
-        task.spawn(SlotStream { source, replication, polling, catalog, saved: saved.subscribe() }.run(output));
+        let stream =
+            SlotStream { source, replication, run: facts.run.clone(), polling, catalog, saved: saved.subscribe() };
+        task.spawn(stream.run(output));
         Ok(OpenStream { run: facts.run, may_be_restored, task, messages, last: None, saved, alive })
     }
 

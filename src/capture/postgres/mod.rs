@@ -4,6 +4,7 @@
 //! waits for less than a second.
 
 mod catalog_watch;
+mod chunks;
 pub mod client;
 pub mod connection;
 mod log;
@@ -14,3 +15,4 @@ mod slot;
 mod snapshot;
 pub mod source;
 pub mod stream;
+mod table_rows;

@@ -4,6 +4,7 @@
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
+use super::chunks::PostgresChunks;
 use super::connection::PostgresConnection;
 use super::log::PostgresLog;
 use super::server::PostgresFacts;
@@ -12,7 +13,9 @@ use super::source::PostgresSource;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{LogCheckpoint, Resume};
-use crate::interface::{FitFor, FollowedTable, Published, SourceLog, SourceSession, SourceSnapshot, Work};
+use crate::interface::{
+    FitFor, FollowedTable, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession, SourceSnapshot, Work,
+};
 use crate::join::key_match::{KeyMatch, TextKey, text_keys};
 use crate::pgoutput::catalog::{ServerCatalog, qualified};
 use crate::pgoutput::layout::TableTree;
@@ -175,15 +178,27 @@ impl SourceSession for PostgresSession {
     }
 
     fn log_end<'a>(&'a mut self, tables: &'a [CapturedTable]) -> Work<'a, Resume> {
-        Box::pin(async move { PostgresSnapshot::begin(self, tables.to_vec(), false).await?.resume().await })
+        Box::pin(async move {
+            PostgresSnapshot::begin(self, tables.to_vec(), SnapshotPurpose::Reading).await?.resume().await
+        })
     }
 
-    fn snapshot(self: Box<Self>, tables: Vec<CapturedTable>, verifies: bool) -> Work<'static, Box<dyn SourceSnapshot>> {
+    fn snapshot(
+        self: Box<Self>,
+        tables: Vec<CapturedTable>,
+        purpose: SnapshotPurpose,
+    ) -> Work<'static, Box<dyn SourceSnapshot>> {
         Box::pin(async move {
-            let mut snapshot = PostgresSnapshot::begin(&self, tables, verifies).await?;
-            snapshot.lock(self.connection).await?;
+            let mut snapshot = PostgresSnapshot::begin(&self, tables, purpose).await?;
+            if purpose != SnapshotPurpose::Definitions {
+                snapshot.lock(self.connection).await?;
+            }
             Ok(Box::new(snapshot) as _)
         })
+    }
+
+    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
+        Box::pin(async move { Ok(Box::new(PostgresChunks::new(*self, table).await?) as _) })
     }
 
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {

@@ -1,37 +1,29 @@
-//! Reads the existing rows of tables, while other clients go on writing.
+//! Reads the existing rows of several tables in one transaction, while other clients go on writing.
 //!
 //! A transaction's snapshot does not cover DDL: a table that is rewritten after it began reads as empty, and an enum has its newest
 //! labels. So its catalog is compared with the present one, before and after the rows are read.
 //!
-//! Invariant: rows and fingerprints are of one LSN. A statement that waits for our locks ends the snapshot, since the shop's queries wait behind it.
+//! Invariant: rows and fingerprints are of one LSN.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use postgres_protocol::escape::escape_identifier;
-use postgres_protocol::message::frontend;
 use tokio::task::JoinSet;
 
-use super::connection::{PostgresConnection, PostgresRefusal, unexpected, within};
+use super::connection::PostgresConnection;
 use super::server::PostgresFacts;
 use super::session::{PostgresSession, catalog_of, empty_without_identity};
 use super::source::PostgresSource;
+use super::table_rows::{give_way, guarded, read_rows, select};
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{DefinedTable, Resume};
-use crate::interface::{SnapshotSink, SourceSnapshot, Work};
-use crate::pgoutput::catalog::{ServerCatalog, qualified};
+use crate::interface::{SnapshotPurpose, SnapshotSink, SourceSnapshot, Work};
+use crate::pgoutput::catalog::ServerCatalog;
 use crate::pgoutput::fingerprint::TableFingerprint;
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
-use crate::pgoutput::message::WireBytes;
 use crate::pgoutput::resume::{LastRead, TableFingerprints, WalResume};
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::cell::SourceCell;
-
-const PROBE_EVERY: Duration = Duration::from_millis(200);
-/// A scan of dead rows sends nothing. That the server is alive is known from the guard.
-const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
 pub struct PostgresSnapshot {
     source: PostgresSource,
@@ -47,69 +39,28 @@ pub struct PostgresSnapshot {
     guard: JoinSet<WorkError>,
 }
 
-/// Ends the process once a statement has waited for it for a moment: sooner than the server looks for deadlocks.
-/// `create index concurrently` on any table waits for all older transactions, by their virtual ids.
-async fn give_way(mut connection: PostgresConnection, pid: u32) -> WorkError {
-    let query = format!(
-        "select coalesce(relation::regclass::text, 'older transactions'), pg_terminate_backend({pid}) from pg_locks \
-          where case when not granted and locktype in ('relation', 'virtualxid') \
-                      and waitstart < clock_timestamp() - interval '300 ms' \
-                     then {pid} = any (pg_blocking_pids(pid)) end limit 1"
-    );
-    loop {
-        tokio::time::sleep(PROBE_EVERY).await;
-        match connection.query(&query).await.as_deref() {
-            Ok([]) => {}
-            Ok([what, ..]) => return WorkError::Failed(format!("it gave way to a statement that waits for {what}")),
-            Err(error) => return error.clone(),
-        }
-    }
-}
-
-/// If the guard has ended the work, its reason is the one to give.
-async fn guarded(
-    guard: &mut JoinSet<WorkError>,
-    work: impl Future<Output = Result<(), WorkError>>,
-) -> Result<(), WorkError> {
-    let work = async {
-        let result = work.await;
-        if result.is_err() {
-            tokio::time::sleep(PROBE_EVERY).await;
-        }
-        result
-    };
-    tokio::select! {
-        biased;
-        Some(Ok(reason)) = guard.join_next() => Err(reason),
-        result = work => result,
-    }
-}
-
-fn select(catalog: &ServerCatalog, tree: &TableTree) -> String {
-    let root = &catalog.relations[&tree.root];
-    let columns = Vec::from_iter(tree.columns(root).map(|column| escape_identifier(&column.name))).join(", ");
-    // No lock of ours keeps a partition from being attached.
-    match (qualified(&root.name), &tree.relations[..]) {
-        (table, [_]) => format!("select {columns} from only {table}"),
-        (table, oids) => format!("select {columns} from {table} where tableoid = any (array{oids:?}::oid[])"),
-    }
-}
-
 impl PostgresSnapshot {
     pub async fn begin(
         session: &PostgresSession,
         tables: Vec<CapturedTable>,
-        verifies: bool,
+        purpose: SnapshotPurpose,
     ) -> Result<Self, WorkError> {
         let source = session.source.clone();
         let (mut connection, facts) = source.replication(&session.facts).await?;
-        if !verifies {
+        if purpose != SnapshotPurpose::Verification {
             source.slot.ensure(&mut connection, &facts).await?;
         } else if facts.slot.as_ref().is_none_or(|slot| slot.reader.is_none()) {
             return Err(WorkError::other_server());
         }
-        let lsn = source.slot.begin_snapshot(&mut connection, facts.pid).await?;
+        let exact = match purpose {
+            SnapshotPurpose::Definitions => None,
+            _ => Some(source.slot.begin_snapshot(&mut connection, facts.pid).await?),
+        };
         let (catalog, mut trees) = (catalog_of(&mut connection, &tables).await?, Vec::new());
+        let lsn = match exact {
+            Some(lsn) => lsn,
+            None => connection.json("select pg_current_wal_flush_lsn() - '0/0'").await?,
+        };
         let mut fingerprints = TableFingerprints::new();
         for captured in &tables {
             let found = TableTree::all(&catalog, captured)?;
@@ -145,48 +96,6 @@ impl PostgresSnapshot {
     }
 }
 
-async fn read_rows(
-    connection: &mut PostgresConnection,
-    (catalog, tree): (&ServerCatalog, &TableTree),
-    sink: &mut dyn SnapshotSink,
-) -> Result<(), WorkError> {
-    let (root, mut count) = (&catalog.relations[&tree.root], 0u64);
-    let forms = Vec::from_iter(tree.columns(root).filter_map(|column| catalog.form(column)));
-    connection.send(|frame| frontend::query(&select(catalog, tree), frame)).await?;
-    loop {
-        let frames = within(LONGEST_SILENCE, connection.frames()).await?;
-        let (mut rest, mut cells) = (WireBytes(&frames), Vec::new());
-        while let Some((tag, mut body)) = rest.frame() {
-            match tag {
-                b'D' => {
-                    body.u16().ok_or_else(unexpected)?;
-                    cells.clear();
-                    for (form, _) in &forms {
-                        cells.push(
-                            body.field().ok_or_else(unexpected)?.map_or(SourceCell::Null, |text| form.cell(text)),
-                        );
-                    }
-                    count += 1;
-                    if sink.push(&root.name, &tree.mapping.used, &cells) {
-                        sink.flush().await?;
-                    }
-                }
-                // Its first column's table. A schema can be renamed without waiting for our locks.
-                b'T' if body.u16().and(body.text()).and(body.u32()) != Some(tree.root) => {
-                    return Err(WorkError::Failed(format!(
-                        "{} is another table than when the snapshot began",
-                        root.name
-                    )));
-                }
-                b'C' if body.text() != Some(format!("SELECT {count}")) => return Err(unexpected()),
-                b'E' => return Err(PostgresRefusal::parse(body).into()),
-                b'Z' => return sink.flush().await,
-                _ => {}
-            }
-        }
-    }
-}
-
 impl SourceSnapshot for PostgresSnapshot {
     fn place(&self) -> LogPlace {
         self.lsn.place()
@@ -210,7 +119,8 @@ impl SourceSnapshot for PostgresSnapshot {
     fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, _: bool) -> Work<'a, ()> {
         Box::pin(async move {
             for tree in &self.trees[table] {
-                guarded(&mut self.guard, read_rows(&mut self.connection, (&self.catalog, tree), sink)).await?;
+                let query = select(&self.catalog, tree);
+                guarded(&mut self.guard, read_rows(&mut self.connection, &self.catalog, tree, &query, sink)).await?;
             }
             Ok(())
         })

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use holdfast_runtime::clock::Clock;
+use tokio::sync::watch;
 
+use super::chunks::StreamLook;
 use super::client::PostgresClient;
 use super::connection::PostgresConnection;
 use super::server::PostgresFacts;
@@ -27,6 +29,8 @@ pub struct PostgresSource {
     pub(super) clock: Clock,
     pub(super) publication: String,
     pub(super) slot: Arc<SourceSlot>,
+    /// For the chunks that are read beside the log.
+    pub(super) looks: watch::Sender<Option<StreamLook>>,
     /// Its tables may be read.
     pub(super) can_read: bool,
 }
@@ -42,6 +46,7 @@ impl PostgresSource {
             client: PostgresClient::new(source, password, settings.clone())?,
             publication: source.publication().to_owned(),
             slot: Arc::new(SourceSlot::new(source.slot(), settings.answer.duration())),
+            looks: watch::Sender::new(None),
             can_read: source.snapshot,
             settings,
             clock,

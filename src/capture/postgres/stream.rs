@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::catalog_watch::CatalogWatch;
+use super::chunks::StreamLook;
 use super::client::APPLICATION;
 use super::connection::{PostgresConnection, PostgresRefusal};
 use super::server::check_synchronous_standbys;
@@ -27,6 +28,7 @@ use crate::interface::LogEndMark;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::message::{SentRelation, WalMessage, WireBytes, status_update};
 use crate::pgoutput::reader::CheckedCatalog;
+use crate::pgoutput::resume::ServerRun;
 use crate::pgoutput::visibility::SeenTransactions;
 
 /// After so much, the catalog is looked at without a pause.
@@ -70,6 +72,7 @@ pub struct SlotStream {
     pub source: PostgresSource,
     /// It streams, and has this process.
     pub replication: (PostgresConnection, u32),
+    pub run: ServerRun,
     pub polling: PostgresConnection,
     pub catalog: CatalogWatch,
     /// The place of the last checkpoint.
@@ -151,7 +154,7 @@ impl SlotStream {
             let end = match &looked {
                 // No transaction has ended, so the catalog is the same, and no commit lies beyond the last end.
                 Some(last) if last.visible == status.visible => last.end,
-                _ => self.catalog.look(&mut self.polling).await.map(|()| looked.insert(status).end)?,
+                _ => self.look(&status).await.map(|()| looked.insert(status).end)?,
             };
             let relations = std::mem::take(&mut held.relations);
             let former_parents = self.catalog.former_parents(&mut self.polling, &relations).await?;
@@ -172,6 +175,14 @@ impl SlotStream {
                     .await?;
             }
         }
+    }
+
+    async fn look(&mut self, status: &Status) -> Result<(), WorkError> {
+        self.catalog.look(&mut self.polling).await?;
+        let fingerprints = self.catalog.checked().fingerprints.clone();
+        let look = StreamLook { run: self.run.clone(), visible: status.visible.clone(), end: status.end, fingerprints };
+        self.source.looks.send_replace(Some(look));
+        Ok(())
     }
 
     /// Gives the server ours, and asks for its own.

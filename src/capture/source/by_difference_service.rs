@@ -1,7 +1,7 @@
 //! Reads a table again by publishing only what differs from the rows that are counted, so that these answer meanwhile, and its history stays.
 //!
 //! The reading gets the next incarnation of the table's stream. Empty batches *seal* all earlier ones: they cover what is not counted of them, so that
-//! nothing more of them counts. Then the partitions' rows stand still, and are compared with a snapshot of the database.
+//! nothing more of them counts. Then the partitions' rows are compared with the database's.
 //!
 //! Invariant: an interrupted reading needs no repair: the next one compares whatever is counted by then. A table whose history outlives its source never
 //! begins from scratch while it has rows.
@@ -15,6 +15,7 @@ use holdfast_model::block::Day;
 use holdfast_model::id::{PartitionId, SourceId};
 use holdfast_model::position::{FULL_SPAN, Position, Span};
 use holdfast_model::schema::Table;
+use holdfast_model::suspicion::SuspicionCause;
 use holdfast_model::table_history::{NEVER_ARCHIVED, day_text};
 use holdfast_rpc::counted_table::CountedTable;
 use tracing::warn;
@@ -24,7 +25,9 @@ use super::publishing_service::BatchPublisher;
 use super::retraction_service::partitions;
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::checkpoint::retraction::{OPENING_SPAN, beyond};
-use crate::checkpoint::{Checkpoint, TableGeneration, correction_id, source_id, stream_incarnation};
+use crate::checkpoint::{
+    Checkpoint, Generations, TableGeneration, correction_id, source_id, stream_incarnation, suspicion_id,
+};
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
 use crate::rows::batch_cutter::OutgoingBatch;
@@ -134,50 +137,120 @@ pub fn empty_batch(table: &Table, partition: PartitionId, source: SourceId, span
     OutgoingBatch { table: 0, partition, batch: Batch { header, body: Bytes::new() }, changes: 0 }
 }
 
-/// Seals the table's earlier incarnations, and begins a comparison with the rows that they have brought. mq has the opening of `begun`.
-pub async fn counted_rows(
+/// The streams of a table from before its reading.
+pub struct EarlierStreams<'a> {
+    parts: &'a CaptureParts,
+    captured: &'a CapturedTable,
+    /// Says which are the present ones.
+    begun: &'a Checkpoint,
+    current: SourceId,
+    /// A former owner may still publish under these, though no partition has seen them.
+    previous: Vec<SourceId>,
+}
+
+impl<'a> EarlierStreams<'a> {
+    pub fn new(
+        parts: &'a CaptureParts,
+        captured: &'a CapturedTable,
+        replaced: TableGeneration,
+        begun: &'a Checkpoint,
+    ) -> Self {
+        let (name, before) = (&parts.source.name, Generations::from([(captured.table.name.to_string(), replaced)]));
+        let current = source_id(name, captured, &begun.generations, begun.incarnation);
+        let previous = [source_id, correction_id].map(|id| id(name, captured, &before, begun.incarnation));
+        let previous = if previous[0] == current { Vec::new() } else { previous.into() };
+        Self { parts, captured, begun, current, previous }
+    }
+
+    fn is_open(&self, source: &SourceId, progress: &Progress) -> bool {
+        // The log may raise a suspicion while the table is read.
+        let own_suspicion = |cause| suspicion_id(&self.parts.source.name, self.captured, self.begun, cause);
+        let is_present =
+            *source == self.current || SuspicionCause::of(source).is_some_and(|cause| own_suspicion(cause) == *source);
+        !is_present && progress.high() < Position::LAST
+    }
+
+    fn has_opening(&self, found: &CountedTable) -> bool {
+        progress(found, &self.current).is_some_and(|it| it.admit(OPENING_SPAN) == NewPart::None)
+    }
+
+    pub fn are_sealed(&self, found: &CountedTable) -> bool {
+        self.has_opening(found) && !found.sources.iter().any(|(source, progress)| self.is_open(source, progress))
+    }
+
+    /// mq has the opening of the present stream.
+    pub async fn seal(&self, counted: &CountedSide) -> Result<(), WorkError> {
+        let (parts, table, stream) = (self.parts, &self.captured.table, self.parts.stream(self.captured));
+        let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
+        for partition in partitions(parts) {
+            let found = counted.once((table, partition), COUNTING_WAIT, |found| self.has_opening(found)).await?;
+            let newest = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream)).max();
+            if newest > stream_incarnation(&self.current, &stream) {
+                return Err(WorkError::Failed(format!("another owner reads '{}' again", table.present_name)));
+            }
+            let open = found.sources.iter().filter(|(source, progress)| self.is_open(source, progress));
+            let uncounted = open.flat_map(|(source, progress)| {
+                let spans = progress.gaps().chain([beyond(progress.top())]).filter(|span| !span.is_empty());
+                spans.map(move |span| (source.clone(), span))
+            });
+            let unseen =
+                self.previous.iter().filter(|it| progress(&found, it).is_none()).map(|it| (it.clone(), FULL_SPAN));
+            for (source, span) in uncounted.chain(unseen).collect::<Vec<_>>() {
+                publisher.publish(empty_batch(table, partition, source, span)).await;
+            }
+        }
+        publisher.drain().await;
+        Ok(())
+    }
+}
+
+/// The counted rows of earlier days stay as they are.
+pub async fn first_compared_day(
     parts: &CaptureParts,
     counted: &CountedSide,
     captured: &CapturedTable,
-    (before, begun): (&Checkpoint, &Checkpoint),
-) -> Result<TableComparison, WorkError> {
-    let (table, name, stream) = (&captured.table, &parts.source.name, parts.stream(captured));
-    let current = source_id(name, captured, &begun.generations, begun.incarnation);
-    // A former owner may still publish under these, though no partition has seen them.
-    let previous = [source_id, correction_id].map(|id| id(name, captured, &before.generations, before.incarnation));
-    let previous = if previous[0] == current { &[][..] } else { &previous[..] };
-    let is_open = |(source, progress): &&(SourceId, Progress)| *source != current && progress.high() < Position::LAST;
-    let has_opening =
-        |found: &CountedTable| progress(found, &current).is_some_and(|it| it.admit(OPENING_SPAN) == NewPart::None);
-    let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
-    for partition in partitions(parts) {
-        let found = counted.once((table, partition), COUNTING_WAIT, has_opening).await?;
-        let newest = found.sources.iter().filter_map(|(source, _)| stream_incarnation(source, &stream)).max();
-        if newest > stream_incarnation(&current, &stream) {
-            return Err(WorkError::Failed(format!("another owner reads '{}' again", table.present_name)));
-        }
-        let uncounted = found.sources.iter().filter(is_open).flat_map(|(source, progress)| {
-            let spans = progress.gaps().chain([beyond(progress.top())]).filter(|span| !span.is_empty());
-            spans.map(move |span| (source.clone(), span))
-        });
-        let unseen = previous.iter().filter(|it| progress(&found, it).is_none()).map(|it| (it.clone(), FULL_SPAN));
-        for (source, span) in uncounted.chain(unseen).collect::<Vec<_>>() {
-            publisher.publish(empty_batch(table, partition, source, span)).await;
-        }
-    }
-    publisher.drain().await;
-    let is_sealed = |found: &CountedTable| has_opening(found) && !found.sources.iter().any(|it| is_open(&it));
+) -> Result<Option<Day>, WorkError> {
+    let table = &captured.table;
     // Without a record of it, the table was never captured, or its masters are new. Either way, earlier days are from exports.
     let from = parts.known.get(&table.name).reading.map_or(table.history.captured_from(), |it| it.captured_from);
     // Captured rows of earlier days cannot be told from pushed ones, so all stay.
     let is_mixed = from.is_none() && counted.has_pushed_rows(table, parts.partitions, COUNTING_WAIT).await?;
-    let from = if is_mixed { table.history.captured_from() } else { from };
-    let comparison = counted.comparison(table)?;
+    Ok(if is_mixed { table.history.captured_from() } else { from })
+}
+
+/// Seals the table's earlier streams, and begins a comparison with the rows that they have brought. The log is not followed meanwhile.
+pub async fn counted_rows(
+    parts: &CaptureParts,
+    counted: &CountedSide,
+    captured: &CapturedTable,
+    replaced: TableGeneration,
+    begun: &Checkpoint,
+) -> Result<TableComparison, WorkError> {
+    let (table, earlier) = (&captured.table, EarlierStreams::new(parts, captured, replaced, begun));
+    earlier.seal(counted).await?;
+    let (from, comparison) = (first_compared_day(parts, counted, captured).await?, counted.comparison(table)?);
     for partition in partitions(parts) {
-        counted.once((table, partition), COUNTING_WAIT, is_sealed).await?;
-        if !is_sealed(&counted.add_rows(&comparison, (table, partition), from).await?) {
+        counted.once((table, partition), COUNTING_WAIT, |found| earlier.are_sealed(found)).await?;
+        if !earlier.are_sealed(&counted.add_rows(&comparison, (table, partition), from).await?) {
             return Err(WorkError::Failed(format!("partition {partition} has gone back to an earlier state")));
         }
     }
+    parts.known.suspicions(&table.name, |it| it.inserts.begin_comparison());
     Ok(comparison)
+}
+
+/// Today's numbers must not wait for cold (design I12), so the table's next reading begins from scratch. Fails if that is no way out.
+pub fn do_without_counted_rows(
+    parts: &CaptureParts,
+    captured: &CapturedTable,
+    error: WorkError,
+) -> Result<(), WorkError> {
+    // Without its disk, this node could not read the table from scratch either, and the previous numbers would be gone.
+    if captured.keeps_other_rows() || matches!(error, WorkError::DiskFailed(_)) {
+        return Err(error);
+    }
+    let (source, reason) = (&parts.source.name, error.to_text());
+    warn!(source, reason, "the table is counted from scratch, since its rows cannot be compared");
+    parts.known.change(&captured.table.name, |table| table.lacks_counted_rows = true);
+    Ok(())
 }

@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_model::applied::Progress;
 use holdfast_model::block::Day;
 use holdfast_model::id::PartitionId;
-use holdfast_model::position::Position;
+use holdfast_model::position::{Position, Span};
 use holdfast_model::rows::{as_unreadable, weights};
 use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
 use holdfast_tiers::archive::file_service::{self, Compute, OffThread};
@@ -179,7 +179,8 @@ impl ChildLookup<'_> {
     /// In a replay the owner has counted these deletes, and what came after them.
     async fn undo_later(&self, found: &mut Vec<RecordBatch>, counted_to: Position) -> Result<()> {
         let (parts, source) = (self.cut.parts, self.cut.cutter.source(self.child).clone());
-        let mut later = LaterChanges::new(source, self.parents.before(), counted_to);
+        let mut later =
+            LaterChanges::within(source, &[Span::new(self.parents.before(), counted_to.max(self.parents.before()))]);
         let mut offset = self.cut.mq_from.get(usize::from(self.partition.0)).copied().unwrap_or_default();
         while !later.is_complete() {
             let read = parts.mq.read(self.partition, offset, parts.settings.read_bytes.bytes()).await?;

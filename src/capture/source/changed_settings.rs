@@ -56,7 +56,9 @@ pub fn defined<'a>(log: &'a LogCheckpoint, captured: &'a CapturedTable) -> impl 
 pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings {
     let mut readings = log.readings.clone();
     for (name, reading) in &mut readings {
-        reading.rules = reading.rules.filter(|_| tables.iter().any(|captured| *captured.table.name == **name));
+        if tables.iter().all(|captured| *captured.table.name != **name) {
+            (reading.rules, reading.pending) = (None, None);
+        }
     }
     // Earlier releases kept none. The first one kept no zones either, and no table could leave its source.
     for captured in tables {
@@ -100,14 +102,17 @@ pub fn tables_to_read(
     let (readings, mut found, mut reasons) = (readings(log, tables), Vec::new(), Vec::new());
     for captured in tables {
         let (name, reading) = (&captured.table.name, readings.get(&*captured.table.name));
-        let read_by = reading.and_then(|reading| reading.rules);
+        let pending = reading.and_then(|reading| reading.pending.as_ref()).filter(|_| can_read);
+        let read_by = reading.and_then(|reading| reading.rules).or(pending.map(|pending| pending.rules));
         let is_unread = |it: &DefinedTable| !it.has_columns_of(&captured.table);
         let is_moved = log.zones.get(&**name).is_some_and(|before| *before != zone(captured));
         let reason = match () {
             () if read_by.is_none() => "is new in the source, or was not followed all the time",
             () if defined(log, captured).any(|it| it.since == Position::LAST) => "was not read to its end",
             () if defined(log, captured).any(is_unread) => "has columns that were not read so far",
-            () if reading.and_then(|it| it.captured_from) != captured.table.history.captured_from() => {
+            () if pending.is_none()
+                && reading.and_then(|it| it.captured_from) != captured.table.history.captured_from() =>
+            {
                 "has a different captured_from now"
             }
             // Without a reading, these hold for changes from now on.

@@ -103,19 +103,33 @@ pub async fn park_misfits(
 /// A table that was never there is more likely a mistake in its name, or a missing right, than empty.
 fn purpose(parts: &CaptureParts, captured: &CapturedTable) -> FitFor {
     let reading = parts.known.get(&captured.table.name).reading;
-    if reading.is_some_and(|reading| reading.was_read) { FitFor::ReadingAgain } else { FitFor::FirstReading }
+    if reading.is_some_and(|reading| reading.was_read || reading.pending.is_some()) {
+        FitFor::ReadingAgain
+    } else {
+        FitFor::FirstReading
+    }
+}
+
+async fn look_at(
+    parts: &CaptureParts,
+    source: &dyn ChangeSource,
+    captured: &CapturedTable,
+) -> Result<Option<BlockingError>, WorkError> {
+    let mut session = source.connect().await?;
+    let error = misfit(parts, &mut *session, captured, purpose(parts, captured)).await?;
+    hidden_table(parts, &mut *session, captured).await.map(|hidden| error.or(hidden))
+}
+
+/// Would a new reading park it?
+pub async fn cannot_be_read(parts: &CaptureParts, source: &dyn ChangeSource, captured: &CapturedTable) -> bool {
+    look_at(parts, source, captured).await.is_ok_and(|error| error.is_some())
 }
 
 /// Has parked tables read that fit by now.
 pub async fn look_at_parked(parts: &CaptureParts, source: &dyn ChangeSource) {
     for captured in parts.tables.iter().filter(|captured| parts.is_parked(captured)) {
-        let look = async {
-            let mut session = source.connect().await?;
-            let error = misfit(parts, &mut *session, captured, purpose(parts, captured)).await?;
-            hidden_table(parts, &mut *session, captured).await.map(|hidden| error.or(hidden))
-        };
         // The follower reports a server that does not answer.
-        let Ok(error) = look.await else { continue };
+        let Ok(error) = look_at(parts, source, captured).await else { continue };
         parts.known.change(&captured.table.name, |table| match error {
             Some(error) => table.trouble = Some(error.to_string()),
             None => table.wants_reading = Some("it can be captured now".into()),

@@ -3,13 +3,18 @@
 //! Invariant: an order stays noted until its work has begun, and one to read until a checkpoint has it. Only what a finished reading has put in force is in `TableReading`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use holdfast_model::block::Day;
 use holdfast_rpc::source_table::Verification;
 use holdfast_runtime::locks::lock;
+use serde::Serialize;
 
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::KeyActions;
+use crate::checkpoint::pending::PendingReading;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
 use crate::join::key_match::KeyMatch;
@@ -49,9 +54,57 @@ pub struct KnownTable {
     pub has_unused_ids: bool,
     /// Since when this process follows it, Unix milliseconds.
     pub watched_since_ms: Option<i64>,
+    /// Its counted rows could not be had, so its next reading begins from scratch.
+    pub lacks_counted_rows: bool,
+    /// Of the reading beside the log, and why its last attempt has failed.
+    pub progress: Option<ReadingProgress>,
+    pub reading_failure: Option<String>,
+    /// The next reading that nobody has ordered waits until then, Unix milliseconds.
+    pub reads_after_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct ReadingProgress {
+    pub rows: u64,
+    /// `None`: the server has no statistics, or they say less than was read.
+    pub estimated_rows: Option<u64>,
+    pub seconds_left: Option<u64>,
+}
+
+impl ReadingProgress {
+    /// The last `recent_rows` have taken this time.
+    pub fn new(rows: u64, estimated_rows: Option<u64>, recent_rows: u64, took: Duration) -> Self {
+        let estimated_rows = estimated_rows.filter(|all| *all > rows);
+        let left = |all: u64| (took.as_secs_f64() * (all - rows) as f64 / recent_rows as f64).ceil() as u64;
+        Self { rows, estimated_rows, seconds_left: estimated_rows.filter(|_| recent_rows > 0).map(left) }
+    }
+}
+
+impl fmt::Display for ReadingProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} rows", self.rows)?;
+        self.estimated_rows.map_or(Ok(()), |all| write!(f, " of about {all}"))?;
+        match self.seconds_left {
+            Some(seconds @ ..120) => write!(f, ", {seconds} s left"),
+            Some(seconds) => write!(f, ", {} min left", seconds / 60),
+            None => Ok(()),
+        }
+    }
 }
 
 impl KnownTable {
+    pub fn pending(&self) -> Option<&PendingReading> {
+        self.reading.as_ref()?.pending.as_ref()
+    }
+
+    /// Puts it in force.
+    pub fn end_reading(&mut self, pending: &PendingReading, captured_from: Option<Day>) {
+        let reading = self.reading.take().unwrap_or_default();
+        let (rules, agreed_ms) = (Some(pending.rules), Some(pending.began_ms));
+        self.reading = Some(TableReading { rules, pending: None, was_read: true, captured_from, agreed_ms, ..reading });
+        (self.progress, self.reading_failure) = (None, None);
+    }
+
     /// The tables that the log knows to exist.
     pub fn logged(&self) -> BTreeSet<TableName> {
         let undefined = self.reading.iter().flat_map(|reading| &reading.undefined);
@@ -97,6 +150,11 @@ impl KnownTables {
     /// What `pick` gives of each table.
     pub fn each<T>(&self, pick: impl Fn(&KnownTable) -> Option<T>) -> BTreeMap<String, T> {
         lock(&self.0).iter().filter_map(|(name, table)| Some((name.clone(), pick(table)?))).collect()
+    }
+
+    /// Is a table being read beside the log?
+    pub fn has_pending(&self) -> bool {
+        lock(&self.0).values().any(|table| table.pending().is_some())
     }
 
     /// For checkpoints.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use holdfast_model::block::Day;
-use holdfast_model::position::Position;
+use holdfast_model::position::{Position, Span};
 use holdfast_model::suspicion::SuspicionCause;
 use holdfast_runtime::metrics::SourceLabel;
 use holdfast_tiers::TierError;
@@ -51,6 +51,8 @@ pub struct LogFollower {
     copies: IndexCopies,
     /// By table: its snapshot has all changes before this position.
     since: Vec<Position>,
+    /// Where the last cut has ended.
+    cut_to: Position,
     incarnation: u64,
     generations: Generations,
     /// Everything that the database had committed by this time was read.
@@ -158,6 +160,7 @@ impl LogFollower {
             joins: SourceJoins::open(parts, source, &at.joins).await?,
             copies: IndexCopies::new(&at.joins),
             since,
+            cut_to: at.position,
             unreadable: None,
             unreported_changes: 0,
             rewind: RewindOffsets::new(at.mq_from.clone()),
@@ -199,6 +202,7 @@ impl LogFollower {
             self.note_tables(parts);
         }
         self.note_suspicions(parts, &changed);
+        self.pass_to_readings(parts, &changed);
         let CutChanges { to, is_commit, rows, deletes, changes, notable, have_tables_changed, .. } = changed;
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
@@ -232,6 +236,15 @@ impl LogFollower {
         if !self.open_gaps.is_empty() && self.at_ms > self.started_at_ms && !self.publisher.is_mq_down() {
             self.close_gaps(parts).await;
         }
+    }
+
+    fn pass_to_readings(&mut self, parts: &CaptureParts, cut: &CutChanges) {
+        let from = std::mem::replace(&mut self.cut_to, cut.to);
+        let rows_of = |name: &str| {
+            let mut all = parts.tables.iter().zip(&cut.rows);
+            all.find(|(captured, _)| *captured.table.name == *name).map_or(&[][..], |(_, rows)| rows)
+        };
+        parts.beside.pass_on(Span { from, to: cut.to }, &cut.ids, rows_of);
     }
 
     fn note_suspicions(&mut self, parts: &CaptureParts, cut: &CutChanges) {
@@ -354,7 +367,7 @@ impl LogFollower {
             tokio::select! {
                 biased;
                 permit = self.publisher.reserve(&outgoing.batch) => return self.publisher.send(outgoing, permit),
-                Some(saved) = self.saving.join_next() => self.on_saved(&parts.source.name, saved),
+                Some(saved) = self.saving.join_next() => self.on_saved(parts, saved),
                 () = tokio::time::sleep(parts.settings.flush.duration()) => {}
             }
         }
@@ -437,18 +450,32 @@ impl LogFollower {
         }
     }
 
+    /// Starts to save the tables' readings with the last checkpoint, if one of them waits for that.
+    pub fn save_readings(&mut self, parts: &CaptureParts) {
+        if self.saving.is_empty() && parts.beside.take_save_request() {
+            let mut checkpoint = self.saved.clone();
+            if let Stage::Log(log) = &mut checkpoint.stage {
+                log.readings = parts.known.readings();
+            }
+            self.saving.spawn(save_to_masters(parts.clone(), checkpoint));
+        }
+    }
+
     /// Handles the outcome of saving a checkpoint.
-    pub fn on_saved(&mut self, source: &str, saved: Saved) {
+    pub fn on_saved(&mut self, parts: &CaptureParts, saved: Saved) {
         match saved {
             Ok(Ok(checkpoint)) => {
-                if matches!(&checkpoint.stage, Stage::Log(log) if log.direct_path_used) {
-                    self.publisher.allow_direct_path();
+                if let Stage::Log(log) = &checkpoint.stage {
+                    parts.beside.note_saved(log);
+                    if log.direct_path_used {
+                        self.publisher.allow_direct_path();
+                    }
                 }
                 self.saved = checkpoint;
             }
             Ok(Err(TierError::Fenced { .. })) => self.is_fenced = true,
             // Publishing goes on while the masters do not answer.
-            Ok(Err(error)) => warn!(source, %error, "the checkpoint was not saved"),
+            Ok(Err(error)) => warn!(source = parts.source.name, %error, "the checkpoint was not saved"),
             Err(_) => {}
         }
     }
@@ -461,9 +488,9 @@ impl LogFollower {
     }
 
     /// Waits for running saves.
-    pub async fn finish_saving(&mut self, source: &str) {
+    pub async fn finish_saving(&mut self, parts: &CaptureParts) {
         while let Some(saved) = self.saving.join_next().await {
-            self.on_saved(source, saved);
+            self.on_saved(parts, saved);
         }
     }
 
@@ -472,18 +499,21 @@ impl LogFollower {
         while let Some(acked) = self.publisher.next_acked().await {
             self.acknowledged(acked);
         }
-        self.finish_saving(&parts.source.name).await;
+        self.finish_saving(parts).await;
         self.save(parts);
-        self.finish_saving(&parts.source.name).await;
+        self.finish_saving(parts).await;
+        self.save_readings(parts);
+        self.finish_saving(parts).await;
     }
 
-    pub fn report(&mut self, report: &watch::Sender<CaptureReport>, trouble: Option<String>) {
+    pub fn report(&mut self, parts: &CaptureParts, report: &watch::Sender<CaptureReport>, trouble: Option<String>) {
         let changes = std::mem::take(&mut self.unreported_changes);
         let unreadable = self.unreadable.take();
         if let Some(row) = &unreadable {
             warn!(row, "{UNREADABLE_ROW}");
         }
         report.send_modify(|report| {
+            report.state = parts.following_state();
             report.changes += changes;
             report.unreadable = unreadable.or(report.unreadable.take());
             report.position = self.acks.high();

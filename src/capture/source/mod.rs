@@ -3,9 +3,12 @@
 //! Invariant: `state` decides what happens next, and the services do it.
 
 mod archiving_time_service;
+pub mod beside_log_service;
 pub mod by_difference_service;
 mod cascade_service;
 pub mod changed_settings;
+mod chunked_snapshot_service;
+mod counted_at_service;
 mod delivery_service;
 mod fitness_service;
 mod index_copy_service;
@@ -13,10 +16,13 @@ mod joining_service;
 pub mod known_tables;
 mod log_follower_service;
 mod lost_log_service;
+mod mq_undo_service;
 mod operator_skip_service;
 pub mod parts_service;
+mod pending_reading_service;
 pub(crate) mod publishing_service;
 mod reading_service;
+mod reading_stream_service;
 pub mod recently_published;
 pub(crate) mod retained_log_service;
 mod retraction_service;

@@ -14,13 +14,16 @@ use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::zone::Tz;
 use holdfast_rpc::message::DirectGates;
 use holdfast_runtime::clock::Clock;
-use holdfast_runtime::metrics::Metrics;
+use holdfast_runtime::metrics::{Metrics, SourceLabel};
 use holdfast_tiers::TierError;
 use holdfast_tiers::join_index::folder_service::{JoinFolder, SourceJoinFiles};
 use holdfast_tiers::mq::Mq;
 use serde::Serialize;
+use tokio::sync::watch;
+use tracing::warn;
 
-use super::known_tables::KnownTables;
+use super::beside_log_service::BesideLog;
+use super::known_tables::{KnownTables, ReadingProgress};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::CascadeRule;
 use crate::checkpoint::CheckpointStore;
@@ -30,6 +33,7 @@ use crate::join::erased_owners::ErasedOwners;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::notable::UNREADABLE_ROW;
 use crate::rows::row_buffer::RowBuffer;
 use crate::settings::Settings;
 use crate::source_settings::SourceSettings;
@@ -56,6 +60,8 @@ pub struct CaptureParts {
     pub known_zones: BTreeMap<String, String>,
     /// Empty at the start.
     pub known: KnownTables,
+    /// Likewise.
+    pub beside: Arc<BesideLog>,
     /// `None`: nothing is verified, and a table that is read again begins from scratch.
     pub counted: Option<CountedSide>,
     /// `None`: no table can inherit.
@@ -88,6 +94,11 @@ impl CaptureParts {
         captured.table.inherits() || self.tables.iter().any(|heir| heir.inherits_from(captured))
     }
 
+    /// Its changes cannot be completed from a part of its rows, so all are read before the log is followed.
+    pub fn needs_snapshot(&self, captured: &CapturedTable) -> bool {
+        self.is_joined(captured) || self.known.get(&captured.table.name).found_actions.cascade.is_some()
+    }
+
     pub fn join_files(&self) -> anyhow::Result<SourceJoinFiles> {
         Ok(self.join_folder.as_ref().context("the node has no folder for it")?.of_source(&self.source.name, self.epoch))
     }
@@ -99,6 +110,11 @@ impl CaptureParts {
     pub fn erased_owners(&self) -> ErasedOwners {
         let known = |counted: &CountedSide| ErasedOwners::new(&counted.owners.router.directories.borrow().deleted_keys);
         self.counted.as_ref().map(known).unwrap_or_default()
+    }
+
+    /// For reports, while the log is followed.
+    pub fn following_state(&self) -> &'static str {
+        if self.known.has_pending() { "snapshot" } else { "following" }
     }
 
     pub fn is_parked(&self, captured: &CapturedTable) -> bool {
@@ -144,6 +160,8 @@ pub struct CaptureReport {
     pub blocked_by: Option<BlockingError>,
     /// Rows read since this process started.
     pub changes: u64,
+    /// By the present names of the tables that are being read beside the log.
+    pub readings: BTreeMap<String, ReadingProgress>,
     /// The last row with a value that cannot be read: table, key, column and why. Answers state such rows as missing.
     pub unreadable: Option<String>,
     /// Why the source goes on without some of its tables, or without the primary's time.
@@ -165,6 +183,21 @@ pub struct CaptureReport {
     pub at_ms: i64,
     /// Batches that mq has not acknowledged.
     pub in_flight: usize,
+}
+
+/// A reading has got so many rows from the database.
+pub fn note_fetched(
+    parts: &CaptureParts,
+    report: &watch::Sender<CaptureReport>,
+    rows: u64,
+    unreadable: Option<String>,
+) {
+    parts.metrics.changes_ingested.get_or_create(&SourceLabel { source: parts.source.name.clone() }).inc_by(rows);
+    unreadable.iter().for_each(|row| warn!(row, "{UNREADABLE_ROW}"));
+    report.send_modify(|report| {
+        report.changes += rows;
+        report.unreadable = unreadable.or(report.unreadable.take());
+    });
 }
 
 /// How the source reacts to the failure of a tier.

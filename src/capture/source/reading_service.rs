@@ -9,6 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::fitness_service::check_followed;
 use super::log_follower_service::LogFollower;
+use super::pending_reading_service::ReadingSource;
 use super::retraction_service::furthest_published;
 use super::server_failover_service;
 use super::source_service::{SourceWorker, stop_requested};
@@ -46,7 +47,7 @@ impl SourceWorker {
         if result == Ok(SourceWork::Follow) {
             // Read again from the checkpoint: mq now gets the rows that only gates had, and they count once.
             follower.save(&self.parts);
-            follower.finish_saving(&self.parts.source.name).await;
+            follower.finish_saving(&self.parts).await;
             self.reload_after(&follower).await;
             return result;
         }
@@ -126,8 +127,11 @@ impl SourceWorker {
             tokio::select! {
                 biased;
                 Some(acked) = follower.publisher.next_acked() => follower.acknowledged(acked),
-                Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts.source.name, saved),
-                _ = save.tick() => follower.save(&self.parts),
+                Some(saved) = follower.saving.join_next() => follower.on_saved(&self.parts, saved),
+                _ = save.tick() => {
+                    follower.save(&self.parts);
+                    self.start_readings(follower.saved());
+                }
                 _ = flush.tick() => {
                     let (end, trouble) = follower.log.end()?;
                     follower.end_seen = follower.end_seen.or(end);
@@ -139,12 +143,13 @@ impl SourceWorker {
                     }
                     self.check_wanted_readings()?;
                     follower.note_direct_path(&self.parts);
+                    follower.save_readings(&self.parts);
                     let started = instant();
                     follower.flush(&self.parts, false).await;
                     follower.check_children()?;
                     // Waiting for mq must not count as the server's silence.
                     last_event += started.elapsed();
-                    follower.report(&self.report, trouble);
+                    follower.report(&self.parts, &self.report, trouble);
                 }
                 is_full = follower.log.read() => {
                     last_event = instant();
@@ -161,6 +166,17 @@ impl SourceWorker {
             }
         }
         Err(WorkError::Fenced)
+    }
+
+    fn start_readings(&mut self, followed: &Checkpoint) {
+        let Self { readings, parts, source, report, .. } = self;
+        let of = || ReadingSource {
+            parts: parts.clone(),
+            source: source.clone(),
+            report: report.clone(),
+            followed: followed.clone(),
+        };
+        readings.start(parts, of);
     }
 
     /// Fails if tables are to be read again, and that may begin.

@@ -1,229 +1,145 @@
-//! Brings the rows of a snapshot to the partitions: all of them, or those that differ from what is counted.
+//! Begins the reading of some tables, and brings the rows of those that need one snapshot to the partitions.
 //!
-//! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays open.
+//! Invariant: a table's gap opens before any of its rows is published, and closes after mq has the last. That of a parked table stays
+//! open. That of a table that is read beside the log is closed there.
 
-use arrow::array::RecordBatch;
-use holdfast_model::id::PartitionId;
-use holdfast_model::position::Position;
-use holdfast_rpc::counted_table::CountedTable;
-use holdfast_runtime::metrics::SourceLabel;
-use tracing::warn;
+use holdfast_model::position::{Position, Span};
 
-use super::archiving_time_service::archiving_time_us;
-use super::by_difference_service::{self, COUNTING_WAIT, ReadingWay, progress};
-use super::log_follower_service::batch_cutter;
-use super::parts_service::CaptureParts;
-use super::publishing_service::BatchPublisher;
-use super::retraction_service::{StreamIncarnation, partitions};
+use super::by_difference_service::{self, ReadingWay};
+use super::parts_service::{CaptureParts, note_fetched};
+use super::reading_stream_service::ReadingStream;
+use super::retraction_service::mq_ends;
 use super::snapshot_rows_service::{SnapshotConsumer, SnapshotPart};
 use super::snapshot_service::save_checkpoint;
 use super::source_service::SourceWorker;
-use super::suspicion_service::SuspectedTable;
-use super::verification_service::arrow_failure;
 use crate::blocking_error::WorkError;
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::pending::{ChunkProgress, PendingStage, READING_END};
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
+use crate::checkpoint::{Checkpoint, TableGeneration};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
-use crate::compare::difference;
 use crate::interface::Work;
-use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::notable::UNREADABLE_ROW;
-use crate::rows::row_buffer::PartitionBuffer;
 
-/// A snapshot that is being published.
+/// The readings that begin at one place of the log.
 pub struct RowPublishing {
-    cutter: BatchCutter,
-    publisher: BatchPublisher,
     tables: Vec<ReadTable>,
-    /// Says under which ids they are published.
-    begun: Checkpoint,
-    /// The last position that was given out.
-    last: Position,
-    /// Before the snapshot began, Unix milliseconds.
-    opened_ms: i64,
 }
 
 struct ReadTable {
     way: ReadingWay,
-    captured: CapturedTable,
-    /// If it is read by difference.
+    is_beside_log: bool,
+    /// The one that it had before.
+    replaced: TableGeneration,
+    stream: ReadingStream,
+    /// If it is read by difference, and in the snapshot.
     comparison: Option<TableComparison>,
 }
 
 impl RowPublishing {
-    /// Gives the tables new ids, opens their gaps, and fetches the counted rows of those that are read by difference.
+    /// Gives the tables new ids, and opens their gaps. Fetches the counted rows of those that are compared with the snapshot.
     pub async fn begin(
         worker: &mut SourceWorker,
         mut before: Checkpoint,
         captured: &[CapturedTable],
         opened_ms: i64,
     ) -> Result<Self, WorkError> {
-        let mut comparable = vec![true; captured.len()];
+        let parts = worker.parts.clone();
+        let note_ids = |tables: &[ReadTable], are_unused: bool| {
+            for (ReadTable { way, .. }, captured) in tables.iter().zip(captured) {
+                let are_unused = are_unused && *way != ReadingWay::Anew;
+                parts.known.change(&captured.table.name, |table| table.has_unused_ids = are_unused);
+            }
+        };
         'choice: loop {
-            let (mut begun, mut tables, parts) = (before.clone(), Vec::new(), worker.parts.clone());
-            for (captured, is_comparable) in captured.iter().zip(&comparable) {
-                let counted = parts.counted.as_ref().filter(|_| *is_comparable);
+            let (mut begun, mut tables) = (before.clone(), Vec::new());
+            for captured in captured {
+                let name = &*captured.table.name;
+                let counted = parts.counted.as_ref().filter(|_| !parts.known.get(name).lacks_counted_rows);
                 let (way, generation) = by_difference_service::choose(&parts, counted, (captured, &before)).await?;
-                begun.generations.insert(captured.table.name.to_string(), generation);
-                tables.push(ReadTable { way, captured: captured.clone(), comparison: None });
+                let replaced = begun.generations.insert(name.to_owned(), generation).unwrap_or_default();
+                let stream = ReadingStream::new(&parts, &begun, captured, OPENING_SPAN.to);
+                let is_beside_log = way != ReadingWay::Parked && !parts.needs_snapshot(captured);
+                tables.push(ReadTable { way, is_beside_log, replaced, stream, comparison: None });
             }
             // Save before publishing: the next attempt must use other ids.
             save_checkpoint(worker, begun.clone()).await?;
-            let note_ids = |tables: &[ReadTable], are_unused: bool| {
-                for ReadTable { way, captured, .. } in tables {
-                    let are_unused = are_unused && *way != ReadingWay::Anew;
-                    parts.known.change(&captured.table.name, |table| table.has_unused_ids = are_unused);
-                }
-            };
             note_ids(&tables, true);
-            let of = StreamIncarnation { generations: &begun.generations, incarnation: begun.incarnation };
-            let cutter = batch_cutter(&parts, of, captured.iter().map(|table| (table, OPENING_SPAN.to)));
-            let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
-            publisher.publish_all(cutter.empty_batches(OPENING_SPAN, opened_ms)).await;
-            publisher.drain().await;
-            for (index, (table, captured)) in tables.iter_mut().zip(captured).enumerate() {
-                let Some(counted) = parts.counted.as_ref().filter(|_| table.way == ReadingWay::ByDifference) else {
-                    continue;
-                };
-                match by_difference_service::counted_rows(&parts, counted, captured, (&before, &begun)).await {
+            futures::future::join_all(tables.iter_mut().map(|table| table.stream.cover(OPENING_SPAN, opened_ms))).await;
+            for (table, captured) in tables.iter_mut().zip(captured) {
+                let is_compared = table.way == ReadingWay::ByDifference && !table.is_beside_log;
+                let Some(counted) = parts.counted.as_ref().filter(|_| is_compared) else { continue };
+                match by_difference_service::counted_rows(&parts, counted, captured, table.replaced, &begun).await {
                     Ok(comparison) => table.comparison = Some(comparison),
-                    Err(error) if captured.keeps_other_rows() => return Err(error),
-                    // This node could not read the table from scratch either, and the previous numbers would be gone.
-                    Err(error @ WorkError::DiskFailed(_)) => return Err(error),
-                    // Today's numbers must not wait for cold (design I12).
                     Err(error) => {
-                        let (source, reason) = (&parts.source.name, error.to_text());
-                        warn!(source, reason, "the table is counted from scratch, since its rows cannot be compared");
-                        (comparable[index], before) = (false, begun);
+                        by_difference_service::do_without_counted_rows(&parts, captured, error)?;
+                        before = begun;
                         continue 'choice;
                     }
                 }
             }
             note_ids(&tables, false);
-            return Ok(Self { cutter, publisher, tables, begun, last: OPENING_SPAN.to, opened_ms });
+            captured.iter().for_each(|it| parts.known.change(&it.table.name, |table| table.lacks_counted_rows = false));
+            return Ok(Self { tables });
         }
     }
 
-    async fn add(&mut self, worker: &SourceWorker, index: usize, part: SnapshotPart) -> Result<(), WorkError> {
-        let SnapshotPart { rows: cut, to, fetched, unreadable, .. } = part;
-        self.last = to;
-        let label = SourceLabel { source: worker.parts.source.name.clone() };
-        worker.parts.metrics.changes_ingested.get_or_create(&label).inc_by(fetched);
-        unreadable.iter().for_each(|row| warn!(row, "{UNREADABLE_ROW}"));
-        worker.report.send_modify(|report| {
-            report.changes += fetched;
-            report.unreadable = unreadable.or(report.unreadable.take());
-        });
-        match &self.tables[index].comparison {
+    async fn add(&mut self, index: usize, part: SnapshotPart) -> Result<(), WorkError> {
+        let SnapshotPart { rows: cut, to, .. } = part;
+        let table = &mut self.tables[index];
+        match &table.comparison {
             Some(comparison) => {
                 comparison
                     .add(ComparedSide::Database, cut.into_iter().map(|it| (it.partition, it.rows)).collect())
                     .await
             }
             None => {
-                self.publish(&worker.parts, index, cut).await;
+                table.stream.publish_cut(cut, to).await;
                 Ok(())
             }
         }
     }
 
-    async fn publish(&mut self, parts: &CaptureParts, index: usize, rows: Vec<PartitionBuffer>) {
-        let mut of_tables = vec![Vec::new(); self.tables.len()];
-        of_tables[index] = rows;
-        let batches = self.cutter.cut(parts.clock.now_ms(), self.last, self.opened_ms, of_tables, false);
-        self.publisher.publish_all(batches).await;
-    }
-
-    fn suspected<'a>(&'a self, parts: &'a CaptureParts, index: usize) -> SuspectedTable<'a> {
-        SuspectedTable { parts, captured: &self.tables[index].captured, followed: &self.begun }
-    }
-
-    /// Removals come last, as far as a batch for each partition holds them: a row that has moved to another partition is never missing.
-    async fn publish_difference(
-        &mut self,
+    /// Publishes the differences, and closes the gaps of the snapshot's tables. The log goes on at this position, before which all lies
+    /// that was committed by `at_ms`. Gives for each table how it is read beside the log, if it is.
+    pub async fn finish(
+        mut self,
         parts: &CaptureParts,
-        index: usize,
-        comparison: &TableComparison,
-    ) -> Result<(), WorkError> {
-        let table = self.tables[index].captured.table.clone();
-        parts.known.suspicions(&table.name, |it| it.inserts.begin_comparison());
-        let inserts = parts.known.suspicions(&table.name, |it| it.inserts.clone());
-        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserts).await?;
-        let (mut held, mut published) = (Vec::new(), Vec::new());
-        for partition in partitions(parts) {
-            let mut difference = comparison.difference(partition, &archived).await?;
-            let (mut removals, before) = (Vec::new(), self.last);
-            while let Some(all) = difference.next_part().await? {
-                let (others, more) = difference::split_removals(&table, &all).map_err(arrow_failure)?;
-                removals.push(more);
-                let is_held = parts.settings.fit_one_batch(&removals);
-                removals.truncate(removals.len() - usize::from(!is_held));
-                self.publish_rows(parts, index, (partition, if is_held { &others } else { &all })).await?;
+        position: Position,
+        at_ms: i64,
+    ) -> Result<Vec<Option<PendingStage>>, WorkError> {
+        let mq_from = mq_ends(parts).await?;
+        for table in &mut self.tables {
+            if let Some(comparison) = table.comparison.take() {
+                table.stream.publish_difference(&comparison).await?;
             }
-            if difference.is_ambiguous() {
-                self.suspected(parts, index).note_ambiguity(archived.at_us);
-            }
-            published.extend((self.last > before).then_some((partition, self.last)));
-            held.extend(removals.into_iter().filter(|rows| rows.num_rows() > 0).map(|rows| (partition, rows)));
         }
-        if let Some(counted) = parts.counted.as_ref().filter(|_| !held.is_empty()) {
-            self.publisher.drain().await;
-            let id = self.cutter.source(index).clone();
-            for (partition, last) in published {
-                let has_all = |found: &CountedTable| progress(found, &id).is_some_and(|it| it.top() >= last);
-                // An owner that is unavailable must not hold up the reading.
-                if counted.once((&table, partition), COUNTING_WAIT, has_all).await.is_err() {
-                    break;
+        let mq_from = &mq_from;
+        let end = |ReadTable { way, is_beside_log, replaced, mut stream, .. }: ReadTable| async move {
+            let from = if is_beside_log { READING_END } else { stream.settle().await };
+            stream.cover(Span::new(from, position), at_ms).await;
+            match way {
+                ReadingWay::Parked => None,
+                ReadingWay::Anew if is_beside_log => {
+                    Some(PendingStage::Publishing(ChunkProgress::at(position, mq_from.clone())))
+                }
+                ReadingWay::ByDifference if is_beside_log => {
+                    Some(PendingStage::Comparing { replaced, log_from: position })
+                }
+                ReadingWay::Anew | ReadingWay::ByDifference => {
+                    stream.cover(CLOSING_SPAN, at_ms).await;
+                    None
                 }
             }
-        }
-        for (partition, rows) in held {
-            self.publish_rows(parts, index, (partition, &rows)).await?;
-        }
-        Ok(())
-    }
-
-    async fn publish_rows(
-        &mut self,
-        parts: &CaptureParts,
-        index: usize,
-        (partition, rows): (PartitionId, &RecordBatch),
-    ) -> Result<(), WorkError> {
-        let table = self.tables[index].captured.table.clone();
-        for rows in difference::parts(&table, rows, parts.settings.rows_of_a_batch(rows)).map_err(arrow_failure)? {
-            self.last = self.last.plus(1);
-            let rows = difference::at_position(&table, (partition, &rows), self.last).map_err(arrow_failure)?;
-            self.publish(parts, index, vec![rows]).await;
-        }
-        Ok(())
-    }
-
-    /// Publishes the differences, and closes the gaps. The snapshot is of this position, and has what was committed by `at_ms`.
-    pub async fn finish(mut self, parts: &CaptureParts, position: Position, at_ms: i64) -> Result<(), WorkError> {
-        for index in 0..self.tables.len() {
-            let Some(comparison) = self.tables[index].comparison.take() else { continue };
-            self.publish_difference(parts, index, &comparison).await?;
-            // The reading has sealed an earlier gap of this kind.
-            let ambiguity = self.suspected(parts, index).ambiguity();
-            self.publisher.publish_all(ambiguity).await;
-        }
-        let none = vec![Vec::new(); self.tables.len()];
-        self.publisher.publish_all(self.cutter.cut(parts.clock.now_ms(), position, at_ms, none, true)).await;
-        self.publisher.drain().await;
-        let mut closing = self.cutter.empty_batches(CLOSING_SPAN, at_ms);
-        closing.retain(|batch| self.tables[batch.table].way != ReadingWay::Parked);
-        self.publisher.publish_all(closing).await;
-        self.publisher.drain().await;
-        Ok(())
+        };
+        Ok(futures::future::join_all(self.tables.into_iter().map(end)).await)
     }
 }
 
 pub struct PublishedSnapshot<'a> {
     pub publishing: &'a mut RowPublishing,
     pub worker: &'a SourceWorker,
-    /// For each table of the snapshot, its index in the reading. Parked ones are not among them.
+    /// For each table whose rows are read, its index in the reading.
     pub indexes: Vec<usize>,
 }
 
@@ -236,7 +152,8 @@ impl SnapshotConsumer for PublishedSnapshot<'_> {
         true
     }
 
-    fn take(&mut self, part: SnapshotPart) -> Work<'_, ()> {
-        Box::pin(self.publishing.add(self.worker, self.indexes[part.table], part))
+    fn take(&mut self, mut part: SnapshotPart) -> Work<'_, ()> {
+        note_fetched(&self.worker.parts, &self.worker.report, part.fetched, part.unreadable.take());
+        Box::pin(self.publishing.add(self.indexes[part.table], part))
     }
 }

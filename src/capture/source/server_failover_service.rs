@@ -53,6 +53,7 @@ pub async fn fail_over(worker: &mut SourceWorker) -> Result<SourceWork, WorkErro
     else {
         return Ok(SourceWork::LoadCheckpoint);
     };
+    worker.readings.stop(&worker.parts.tables).await;
     let mut session = worker.source.connect().await?;
     let found = session.find(&log.resume, &worker.parts.tables).await?;
     let readings = readings_after(&worker.parts, &log, &found, session.name_case())?;
@@ -100,6 +101,8 @@ fn readings_after(
             |all: &Resume| -> Vec<_> { all.tables.iter().filter(|it| captured.has(&it.name, case)).cloned().collect() };
         let reading = readings.entry(captured.table.name.to_string()).or_default();
         reading.doubted_ms = Some(parts.clock.now_ms());
+        // Its progress is of the other log, so the table is read again.
+        reading.pending = None;
         match other_definition(&captured.table, [&own(&log.resume), &own(found)], case) {
             Some(_) if parts.source.snapshot => reading.rules = None,
             Some(name) => {

@@ -1,5 +1,7 @@
-//! Publishes the rows that tables have: of all tables before the log is followed, and later of those whose rows changed
-//! without the log showing it.
+//! Begins to read tables: all of them at first, and later those whose rows changed without the log showing it.
+//!
+//! Their log is followed from a new place on, with the definitions of that place. Joined tables and the children of a cascade get their
+//! rows here, from one snapshot. All others get them afterwards, beside the log: see `pending_reading_service`.
 //!
 //! Each time has ids of its own, and whatever earlier ones have brought is gone or compared, so that an interrupted attempt needs
 //! no repair.
@@ -8,8 +10,10 @@
 //! whole.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_model::position::Position;
+use holdfast_runtime::clock::timer_instant;
 use tracing::{info, warn};
 
 use super::changed_settings::{Refresh, rules};
@@ -26,17 +30,21 @@ use super::source_service::SourceWorker;
 use super::state::SourceWork;
 use crate::blocking_error::WorkError;
 use crate::cascade::rule::KeyActions;
+use crate::checkpoint::pending::{PendingReading, PendingStage};
 use crate::checkpoint::{Checkpoint, DefinedTable, Generations, JoinRuns, LogCheckpoint, Resume, Stage, TableReading};
-use crate::interface::SourceSession;
+use crate::interface::{SnapshotPurpose, SourceSession};
 use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
 
-/// After tables were read again, this many times as long has to pass before the next time, so that statements that repeat do
+/// After tables were read again from one snapshot, this many times as long has to pass before the next time, so that statements that repeat do
 /// not keep the database busy.
 const REFRESH_PAUSES: i64 = 3;
+/// Partitions remember each reading's id permanently, so statements that repeat within this time share one.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Publishes the existing rows, if the source wants that, and continues with the log.
 pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError> {
+    worker.readings.stop(&worker.parts.tables).await;
     let mut session = worker.source.connect().await?;
     let (incarnation, generations) = match worker.checkpoint.take() {
         Some(Checkpoint { incarnation, generations, .. }) => (incarnation, generations),
@@ -78,6 +86,28 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
     }
 }
 
+/// The table is followed from now on, and read beside the log.
+fn note_pending(parts: &CaptureParts, captured: &CapturedTable, began_ms: i64, stage: PendingStage) {
+    parts.known.change(&captured.table.name, |table| {
+        let never_read =
+            || TableReading { captured_from: captured.table.history.captured_from(), ..TableReading::default() };
+        let TableReading { was_read, captured_from, agreed_ms, suspicions, .. } =
+            table.reading.take().unwrap_or_else(never_read);
+        let is_compared = matches!(stage, PendingStage::Comparing { .. });
+        table.reading = Some(TableReading {
+            pending: Some(PendingReading::new(rules(captured, table.found_key_match), began_ms, stage)),
+            table_zone: Some(captured.table.zone.name().into()),
+            was_read,
+            captured_from,
+            agreed_ms,
+            watched: table.found_actions.watched.clone(),
+            key_match: table.found_key_match,
+            suspicions: if is_compared { suspicions.before_comparison() } else { suspicions.after_reading() },
+            ..TableReading::default()
+        });
+    });
+}
+
 /// `server`: whose log it is, if that may be another one.
 async fn continue_in_log(
     worker: &mut SourceWorker,
@@ -113,12 +143,17 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
         return Ok(SourceWork::LoadCheckpoint);
     };
     let (Refresh { tables, reason }, parts) = (refresh, worker.parts.clone());
-    let begun_ms = parts.clock.now_ms();
-    if begun_ms < worker.refresh_after_ms {
+    let named = with_relatives(&parts.tables, |captured| tables.contains(&captured.table.name));
+    if parts.clock.now_ms() < worker.refresh_after_ms && named.iter().any(|captured| parts.needs_snapshot(captured)) {
         return Err(WorkError::Failed(format!(
             "tables were read again just now; they wait to be read once more: {reason}"
         )));
     }
+    if let Some(last) = worker.refreshed_at {
+        tokio::time::sleep_until(last + REFRESH_INTERVAL).await;
+    }
+    worker.refreshed_at = Some(timer_instant());
+    let begun_ms = parts.clock.now_ms();
     let mut session = worker.source.connect().await?;
     let (server, case) = (session.server(), session.name_case());
     let mut is_promoted = log.resume.is_promoted || server != checkpoint.server;
@@ -128,7 +163,8 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
         is_promoted = lost.check_current(&parts, &mut *session, is_promoted).await?;
     }
     warn!(source = parts.source.name, ?tables, reason, "reads tables again");
-    let meant = with_relatives(&parts.tables, |captured| !is_same_log || tables.contains(&captured.table.name));
+    let meant = if is_same_log { named } else { parts.tables.clone() };
+    worker.readings.stop(&meant).await;
     let had_indexes = meant.iter().filter_map(|captured| log.joins.remove(&*captured.table.name)).count() > 0;
     park_misfits(&parts, &mut *session, &meant).await?;
     let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, case));
@@ -142,14 +178,16 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     let (read, now_ms) = (read_tables(worker, session, before, &meant).await, parts.clock.now_ms());
     // The time spent waiting for partitions has cost the database nothing.
     let busy_ms = now_ms - read.as_ref().map_or(begun_ms, |read| read.at_ms.max(begun_ms));
-    worker.refresh_after_ms = now_ms + busy_ms * REFRESH_PAUSES;
+    if meant.iter().any(|captured| parts.needs_snapshot(captured)) {
+        worker.refresh_after_ms = now_ms + busy_ms * REFRESH_PAUSES;
+    }
     let read = read?;
     log.joins.extend(read.joins.clone());
     let log = match meant.len() == parts.tables.len() {
         true => LogCheckpoint { mq_from, resume: Resume { is_promoted, ..read.resume }, ..read },
         false => LogCheckpoint { resume: log.resume.with_tables_of(&read.resume, is_meant), ..log },
     };
-    info!(source = parts.source.name, "the tables are read again");
+    info!(source = parts.source.name, "the tables are followed again");
     continue_in_log(worker, Some(server), log).await
 }
 
@@ -168,7 +206,12 @@ fn unread(parts: &CaptureParts, tables: &[CapturedTable]) -> Resume {
     for captured in tables {
         parts.known.change(&captured.table.name, |table| {
             let is_ordered = std::mem::take(&mut table.is_reading_ordered);
+            (table.progress, table.reading_failure) = (None, None);
+            if is_ordered {
+                table.reads_after_ms = 0;
+            }
             if let Some(reading) = &mut table.reading {
+                reading.pending = None;
                 if reading.rules.take().is_none() {
                     reading.suspicions.inserts.note_broken_reading();
                 }
@@ -216,33 +259,48 @@ pub async fn save_checkpoint(worker: &mut SourceWorker, checkpoint: Checkpoint) 
     Ok(())
 }
 
-/// Publishes the rows of these `[[table]]`s, all as of one place in the log. Gives that place.
+/// Begins the readings of these `[[table]]`s, all as of one place in the log. Gives that place.
 async fn read_tables(
     worker: &mut SourceWorker,
     session: Box<dyn SourceSession>,
     before: Checkpoint,
     captured: &[CapturedTable],
 ) -> Result<LogCheckpoint, WorkError> {
-    let followed_to = if let Stage::Log(log) = &before.stage { log.position } else { Position::ZERO };
-    let mut reading = RowPublishing::begin(worker, before, captured, watermark_ms(&worker.parts, &*session)).await?;
-    let parts = &worker.parts;
-    let (begun_ms, at_ms) = (parts.clock.now_ms(), watermark_ms(parts, &*session));
-    let (indexes, wanted): (_, Vec<_>) =
-        captured.iter().cloned().enumerate().filter(|(_, it)| !parts.is_parked(it)).unzip();
-    let mut snapshot = session.snapshot(wanted.clone(), false).await?;
+    let parts = &worker.parts.clone();
+    let mut wanted = Vec::from_iter(captured.iter().cloned().enumerate().filter(|(_, it)| !parts.is_parked(it)));
+    // The snapshot has those first whose rows it gives.
+    wanted.sort_by_key(|(_, captured)| !parts.needs_snapshot(captured));
+    let (indexes, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
+    let with_rows = &wanted[..wanted.partition_point(|captured| parts.needs_snapshot(captured))];
+    let followed = if let Stage::Log(log) = &before.stage { Some((log.position, log.at_ms)) } else { None };
+    let (followed_to, followed_ms) = followed.unwrap_or_default();
+    let purpose = match with_rows.is_empty() && captured.len() < parts.tables.len() {
+        true => SnapshotPurpose::Definitions,
+        false => SnapshotPurpose::Reading,
+    };
+    // Commits may lie behind a place that has waited for none.
+    let watermark =
+        || if purpose == SnapshotPurpose::Definitions { followed_ms } else { watermark_ms(parts, &*session) };
+    let mut reading = RowPublishing::begin(worker, before, captured, watermark()).await?;
+    let (begun_ms, at_ms) = (parts.clock.now_ms(), watermark());
+    let mut snapshot = session.snapshot(wanted.clone(), purpose).await?;
     let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
     let mut consumer = PublishedSnapshot { publishing: &mut reading, worker, indexes };
-    let rows = SnapshotRows::read(parts, (&mut *snapshot, &wanted), &mut consumer).await?;
-    let labels = Vec::from_iter((0..wanted.len()).map(|table| snapshot.confirmed_labels(table)));
+    let rows = SnapshotRows::read(parts, (&mut *snapshot, with_rows), &mut consumer).await?;
+    let labels = Vec::from_iter((0..with_rows.len()).map(|table| snapshot.confirmed_labels(table)));
     // Migrations wait for the transaction.
     snapshot.end().await?;
     let joins = rows.join().await?.named();
     check_still_readable(worker, captured).await?;
     // On an idle server, heartbeats have moved the log's follower past the snapshot's place. It goes on from there.
     let to = if without_time(followed_to) == position { followed_to } else { position };
-    reading.finish(parts, to, at_ms).await?;
-    note_readings(parts, captured, Some(begun_ms));
-    for (captured, labels) in wanted.iter().zip(labels) {
+    for (captured, stage) in captured.iter().zip(reading.finish(parts, to, at_ms).await?) {
+        match stage {
+            Some(stage) => note_pending(parts, captured, begun_ms, stage),
+            None => note_readings(parts, std::slice::from_ref(captured), Some(begun_ms)),
+        }
+    }
+    for (captured, labels) in with_rows.iter().zip(labels) {
         parts.known.change(&captured.table.name, |table| table.confirm_labels(labels));
     }
     Ok(LogCheckpoint { position, at_ms, resume, joins, ..LogCheckpoint::default() })

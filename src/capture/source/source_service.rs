@@ -10,12 +10,14 @@ use holdfast_runtime::backoff::Retry;
 use holdfast_runtime::clock::Clock;
 use holdfast_tiers::TierError;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::changed_settings::{self, Refresh};
 use super::log_follower_service::LogFollower;
 use super::lost_log_service::LostLog;
 use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
+use super::pending_reading_service::PendingReadings;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
 use super::{server_failover_service, snapshot_service};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
@@ -37,6 +39,7 @@ pub struct SourceWorker {
     pub follower: Option<LogFollower>,
     /// The follower of a blocked source, until mq and the checkpoint have everything before the error.
     pub blocked_follower: Option<LogFollower>,
+    pub readings: PendingReadings,
     pub checkpoint: Option<Checkpoint>,
     /// An order `pass` that was accepted before the checkpoint had reached the error. The log is read again up to
     /// there.
@@ -45,8 +48,10 @@ pub struct SourceWorker {
     pub refresh: Option<Refresh>,
     /// The place in the log that last had tables read again, and which.
     pub refreshed_for: Option<(LogPlace, Vec<Arc<str>>)>,
-    /// From when on tables may be read again (Unix milliseconds).
+    /// From when on tables that need one snapshot may be read again (Unix milliseconds).
     pub refresh_after_ms: i64,
+    /// When the last reading began.
+    pub refreshed_at: Option<Instant>,
     /// The current work got further than the attempt before it.
     pub made_progress: bool,
     /// How often in short succession another client took our `server_id`, and when it last happened (Unix
@@ -101,7 +106,7 @@ async fn run(
         Ok(source) => source,
         Err(error) => {
             machine.step(clock.now_ms(), Input::Blocked(error));
-            report_state(&report, machine.state());
+            report_state(&parts, &report, machine.state());
             let _ = stop_signal.wait_for(|stop_signal| *stop_signal).await;
             return;
         }
@@ -114,17 +119,19 @@ async fn run(
         stop_signal: stop_signal.clone(),
         follower: None,
         blocked_follower: None,
+        readings: PendingReadings::default(),
         checkpoint: None,
         accepted_skip: None,
         refresh: None,
         refreshed_for: None,
         refresh_after_ms: 0,
+        refreshed_at: None,
         made_progress: false,
         id_conflicts: (0, 0),
     };
     loop {
         // Report before the effects: `Effect::End` returns.
-        report_state(&worker.report, machine.state());
+        report_state(&worker.parts, &worker.report, machine.state());
         let mut work = None;
         for effect in std::mem::take(&mut effects) {
             match effect {
@@ -157,7 +164,7 @@ async fn run(
         log_input(&worker.parts.source.name, &input);
         effects = machine.step(clock.now_ms(), input);
     }
-    report_state(&worker.report, &SourceState::Ended);
+    report_state(&worker.parts, &worker.report, &SourceState::Ended);
 }
 
 /// Resolves when the source has to stop.
@@ -207,11 +214,11 @@ async fn sleep_until(clock: &Clock, at_ms: Option<i64>) {
     }
 }
 
-fn report_state(report: &watch::Sender<CaptureReport>, state: &SourceState) {
+fn report_state(parts: &CaptureParts, report: &watch::Sender<CaptureReport>, state: &SourceState) {
     let (name, reason, error) = match state {
         SourceState::Working(SourceWork::LoadCheckpoint) => ("loading", None, None),
         SourceState::Working(SourceWork::Snapshot | SourceWork::Refresh) => ("snapshot", None, None),
-        SourceState::Working(SourceWork::Follow) => ("following", None, None),
+        SourceState::Working(SourceWork::Follow) => (parts.following_state(), None, None),
         SourceState::Working(SourceWork::FailOver) => ("moving", None, None),
         SourceState::Working(SourceWork::Skip(_)) => ("passing", None, None),
         SourceState::BackingOff { reason, .. } => ("pausing", Some(reason.clone()), None),
@@ -230,7 +237,7 @@ impl SourceWorker {
             // Whatever mq does not have yet is read again from the checkpoint. A save that is under way must not replace
             // what the work saves.
             if let Some(mut follower) = self.blocked_follower.take() {
-                follower.finish_saving(&self.parts.source.name).await;
+                follower.finish_saving(&self.parts).await;
                 self.reload_after(&follower).await;
             }
         }

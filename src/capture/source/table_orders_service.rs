@@ -2,12 +2,14 @@
 //!
 //! Invariant: an order that cannot be carried out is refused with the reason, not noted.
 
+use std::collections::BTreeMap;
+
 use holdfast_model::report::RowsWithoutOwner;
 use holdfast_model::table_history::day_text;
 use holdfast_rpc::source_table::{SourceTableState, TableActivity};
 use holdfast_rpc::sources_service::{SourceCall, SourceCallError, SourceReply, SourceTableStates};
 
-use super::known_tables::KnownTable;
+use super::known_tables::{KnownTable, ReadingProgress};
 use super::parts_service::{CaptureParts, CaptureReport};
 use crate::rows::captured_table::CapturedTable;
 
@@ -59,6 +61,7 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
     let KnownTable {
         reading,
         trouble,
+        reading_failure,
         gap,
         stopped_connector,
         wants_reading,
@@ -67,7 +70,8 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
         verification,
         ..
     } = parts.known.get(&captured.table.name);
-    let (reading, reason) = (reading.unwrap_or_default(), trouble.or_else(|| report.reason.clone()));
+    let (reading, reason) =
+        (reading.unwrap_or_default(), trouble.or(reading_failure).or_else(|| report.reason.clone()));
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
         () if wants_reading.is_some() => TableActivity::Waiting,
@@ -93,9 +97,20 @@ pub fn rows_without_owner(parts: &CaptureParts) -> RowsWithoutOwner {
     parts.tables.iter().filter_map(named).collect()
 }
 
+pub fn readings(parts: &CaptureParts) -> BTreeMap<String, ReadingProgress> {
+    let all = parts.known.each(|table| table.pending().map(|_| table.progress.unwrap_or_default()));
+    let named =
+        |captured: &CapturedTable| Some((captured.table.present_name.to_string(), *all.get(&*captured.table.name)?));
+    parts.tables.iter().filter_map(named).collect()
+}
+
 pub fn parked(parts: &CaptureParts) -> Option<String> {
     let parked = parts.known.each(|table| table.trouble.clone());
-    let said: Vec<String> = parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}")).collect();
+    let failing = parts.known.each(|table| table.reading_failure.clone());
+    let parked = parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}"));
+    let said = Vec::from_iter(
+        parked.chain(failing.iter().map(|(table, why)| format!("the reading of '{table}' is retried: {why}"))),
+    );
     (!said.is_empty()).then(|| format!("{}. The other tables continue", said.join("; ")))
 }
 

@@ -8,40 +8,38 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use arrow::error::ArrowError;
 use holdfast_model::applied::Progress;
 use holdfast_model::block::Day;
 use holdfast_model::id::{PartitionId, SourceId};
 use holdfast_model::position::{Position, Span};
-use holdfast_model::rows::body_schema;
 use holdfast_model::schema::Table;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_rpc::source_table::Verification;
 use holdfast_runtime::clock::instant;
-use holdfast_tiers::mq::Offset;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::archiving_time_service::archiving_time_us;
 use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
+use super::chunked_snapshot_service::{ChunkedSnapshot, ChunkedTable};
+use super::counted_at_service::CountedAt;
 use super::fitness_service::{self, hidden_table};
 use super::known_tables::KnownTable;
-use super::parts_service::{CaptureParts, tier_failure};
+use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{mq_ends, partitions};
 use super::snapshot_rows_service::SnapshotRows;
 use super::suspicion_service::{SuspectedTable, has_all_rows};
 use super::verified_snapshot_service::VerifiedSnapshot;
-use crate::blocking_error::WorkError;
+use crate::blocking_error::{SnapshotFailure, WorkError};
+use crate::checkpoint::pending::ChunkProgress;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, correction_id, source_id};
 use crate::compare::archiving_rule::ArchivingRule;
-use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
 use crate::compare::difference;
-use crate::compare::later_changes::LaterChanges;
-use crate::interface::ChangeSource;
+use crate::interface::{ChangeSource, SnapshotPurpose};
 use crate::position::LogPlace;
 use crate::rows::batch_cutter::BatchCutter;
 use crate::rows::captured_table::CapturedTable;
@@ -55,16 +53,18 @@ const REST_FACTOR: i64 = 3;
 const MOST_REMOVED: u64 = 100;
 const MOST_NAMED: usize = 1_000;
 
-pub fn arrow_failure(error: ArrowError) -> WorkError {
-    WorkError::Failed(format!("rows cannot be compared: {error}"))
-}
-
 /// Looks after the tables beside the log's follower, and ends with it.
 pub struct TableWatcher {
     pub parts: CaptureParts,
     pub source: Arc<dyn ChangeSource>,
     /// Says which server is followed, and under which ids.
     pub followed: Checkpoint,
+}
+
+struct VerifiedSides {
+    comparison: TableComparison,
+    /// By partition, the position of its last correction.
+    corrected: Vec<Position>,
 }
 
 impl TableWatcher {
@@ -85,7 +85,10 @@ impl TableWatcher {
                 fitness_service::look_at_parked(&self.parts, &*self.source).await;
                 self.look_for_seals().await;
                 let partition = in_turn.next().expect("a cluster has partitions");
-                for captured in &self.parts.tables {
+                // A reading ends the gaps from before it.
+                for captured in
+                    self.parts.tables.iter().filter(|it| self.parts.known.get(&it.table.name).pending().is_none())
+                {
                     self.suspected(captured).adopt(partition).await;
                 }
                 looked_at = instant();
@@ -127,7 +130,7 @@ impl TableWatcher {
             let is_its_time =
                 every_ms > 0 && now_ms >= due_ms || table.is_suspected() && now_ms >= table.rests_until_ms;
             let is_wanted = table.wants_verification || is_its_time && self.parts.can_verify();
-            is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none();
+            is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none() && table.pending().is_none();
         });
         is_due
     }
@@ -218,85 +221,120 @@ impl TableWatcher {
         source_id(&self.parts.source.name, captured, &self.followed.generations, self.followed.incarnation)
     }
 
-    /// Gives the reason why the whole table has to be read again, if it has. The snapshot must have all before `causes_end`.
+    /// Gives the reason why the whole table has to be read again, if it has. The database's side must have all before `causes_end`.
     async fn compare(
         &self,
         captured: &CapturedTable,
         causes_end: Option<LogPlace>,
         found: &mut Verification,
     ) -> Result<Option<String>, WorkError> {
-        let (parts, table) = (&self.parts, &captured.table);
         let counted = self.counted()?;
+        let mut sides = VerifiedSides { comparison: counted.comparison(&captured.table)?, corrected: Vec::new() };
+        let is_whole = match self.parts.needs_snapshot(captured) {
+            true => self.add_snapshot(captured, causes_end, &mut sides, &mut found.rows).await,
+            false => self.add_chunks(captured, causes_end, &mut sides, &mut found.rows).await,
+        };
+        match is_whole {
+            Ok(true) => self.correct((counted, &sides.comparison), captured, &sides.corrected, found).await,
+            Ok(false) => Ok(Some("some of its changes were never counted".into())),
+            Err(failure @ SnapshotFailure::OtherDefinition(_)) => {
+                self.open_gap(captured, &sides.corrected).await;
+                Ok(Some(failure.to_string()))
+            }
+            Err(SnapshotFailure::LostProgress(reason)) => Err(WorkError::Failed(reason)),
+            Err(SnapshotFailure::Work(error)) => Err(error),
+        }
+    }
+
+    /// Adds both sides. False: a partition has a gap that does not close.
+    async fn add_chunks(
+        &self,
+        captured: &CapturedTable,
+        causes_end: Option<LogPlace>,
+        sides: &mut VerifiedSides,
+        rows: &mut u64,
+    ) -> Result<bool, SnapshotFailure> {
+        let parts = &self.parts;
+        let table = ChunkedTable { parts, source: &*self.source, captured, server: &self.followed.server };
+        // A table that was read again is ahead of the log for a while.
+        let since = parts.known.get(&captured.table.name).defined.iter().map(|it| it.since).max();
+        let start = table.start(causes_end.map(LogPlace::position).max(since).unwrap_or_default()).await?;
+        if !self.add_counted(captured, &start, sides).await? {
+            return Ok(false);
+        }
+        let (tap, mut consumer) =
+            (table.tap(start.taken_back_to), VerifiedSnapshot::new(&sides.comparison, &parts.settings, rows));
+        let labels =
+            ChunkedSnapshot::resume(table, &mut consumer, tap, &self.id(captured), start, None).await?.read().await?;
+        parts.known.change(&captured.table.name, |table| table.confirm_labels(labels));
+        Ok(true)
+    }
+
+    /// As `add_chunks`, from one transaction.
+    async fn add_snapshot(
+        &self,
+        captured: &CapturedTable,
+        causes_end: Option<LogPlace>,
+        sides: &mut VerifiedSides,
+        rows: &mut u64,
+    ) -> Result<bool, SnapshotFailure> {
+        let (parts, table) = (&self.parts, &captured.table);
         let mut session = self.source.connect().await?;
         if session.server() != self.followed.server {
-            return Err(WorkError::other_server());
+            return Err(WorkError::other_server().into());
         }
         let lineage: Vec<_> = captured.lineage().cloned().collect();
         for captured in &lineage {
-            hidden_table(parts, &mut *session, captured).await?.map_or(Ok(()), Err)?;
+            hidden_table(parts, &mut *session, captured).await?.map_or(Ok(()), |error| Err(WorkError::from(error)))?;
         }
         // Changes after the snapshot are published later than this.
         let mq_from = mq_ends(parts).await?;
-        let mut snapshot = session.snapshot(lineage.clone(), true).await?;
-        let (comparison, place, mut corrected) = (counted.comparison(table)?, snapshot.place(), Vec::new());
+        let mut snapshot = session.snapshot(lineage.clone(), SnapshotPurpose::Verification).await?;
         // A commit that waits for a replica is in the log before queries see it.
-        if causes_end > Some(place) {
-            return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()));
+        if causes_end > Some(snapshot.place()) {
+            return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()).into());
         }
-        for (partition, offset) in partitions(parts).zip(mq_from) {
-            match self.add_counted((counted, &comparison), captured, (partition, offset), place).await? {
-                Some(position) => corrected.push(position),
-                None => return Ok(Some("some of its changes were never counted".into())),
-            }
+        // Heartbeats at the snapshot's own place may be older than those offsets.
+        if !self
+            .add_counted(captured, &ChunkProgress::at(snapshot.place().idle_position(i64::MAX), mq_from), sides)
+            .await?
+        {
+            return Ok(false);
         }
         if let Some(name) = snapshot.differs_from(0, &parts.known.get(&table.name).defined).await? {
-            self.open_gap(captured, &corrected).await;
-            return Ok(Some(format!("the database has {name} otherwise than its log says")));
+            return Err(SnapshotFailure::OtherDefinition(name));
         }
-        let mut consumer = VerifiedSnapshot::new(&comparison, &parts.settings, &mut found.rows);
+        let mut consumer = VerifiedSnapshot::new(&sides.comparison, &parts.settings, rows);
         let rows = SnapshotRows::read(parts, (&mut *snapshot, &lineage), &mut consumer).await?;
         parts.known.change(&table.name, |table| table.confirm_labels(snapshot.confirmed_labels(0)));
         snapshot.end().await?;
         rows.join().await?;
-        self.correct((counted, &comparison), captured, &corrected, found).await
+        Ok(true)
     }
 
-    /// Adds the partition's rows as they were at this place. Gives the position of its last correction; `None`: it has a gap that does not close.
+    /// Adds the partitions' rows as they were at the start. False: one has a gap that does not close.
     async fn add_counted(
         &self,
-        (counted, comparison): (&CountedSide, &TableComparison),
         captured: &CapturedTable,
-        (partition, mut offset): (PartitionId, Offset),
-        place: LogPlace,
-    ) -> Result<Option<Position>, WorkError> {
-        let (parts, table, id) = (&self.parts, &*captured.table, self.id(captured));
-        let top = |found: &CountedTable| progress(found, &id).map_or(Position::ZERO, Progress::top);
-        let has_reached = |found: &CountedTable| top(found) >= place.position() && top(found) < Position::LAST;
-        let is_whole = |found: &CountedTable| has_reached(found) && has_all_rows(found);
-        if counted.once((table, partition), COUNTING_WAIT, has_reached).await?.complete_from == Day::MAX {
-            return Err(WorkError::Failed("the cluster keeps no rows to compare; give it a cold tier".into()));
+        start: &ChunkProgress,
+        sides: &mut VerifiedSides,
+    ) -> Result<bool, SnapshotFailure> {
+        let at = CountedAt {
+            parts: &self.parts,
+            counted: self.counted()?,
+            captured,
+            id: self.id(captured),
+            position: start.taken_back_to,
+            mq_from: &start.mq_from,
+            first_day: captured.table.history.captured_from(),
+        };
+        for partition in partitions(&self.parts) {
+            let Some(found) = at.add(&sides.comparison, partition, has_all_rows).await? else { return Ok(false) };
+            sides
+                .corrected
+                .push(progress(&found, &self.correction_id(captured)).map_or(Position::ZERO, Progress::high));
         }
-        if counted.once((table, partition), COUNTING_WAIT, is_whole).await.is_err() {
-            return counted.once((table, partition), Duration::ZERO, has_reached).await.map(|_| None);
-        }
-        let found = counted.add_rows(comparison, (table, partition), table.history.captured_from()).await?;
-        let unknown = || WorkError::Failed(format!("mq does not have the latest changes of partition {partition}"));
-        if !is_whole(&found) {
-            return Err(unknown());
-        }
-        // Heartbeats at the snapshot's own place may be older than `offset`.
-        let mut later = LaterChanges::new(id.clone(), place.idle_position(i64::MAX), top(&found));
-        while !later.is_complete() {
-            let read =
-                parts.mq.read(partition, offset, parts.settings.read_bytes.bytes()).await.map_err(tier_failure)?;
-            offset = read.batches.last().ok_or_else(unknown)?.0 + 1;
-            let undone = read.batches.iter().filter_map(|(_, batch)| later.undo(table, batch).transpose());
-            let undone = undone.collect::<Result<Vec<_>, _>>().map_err(|error| WorkError::Failed(error.to_string()))?;
-            // The log's batches are small, and each costs the comparison more than its rows.
-            let undone = concat_batches(&body_schema(table, true, true), &undone).map_err(arrow_failure)?;
-            comparison.add(ComparedSide::Counted, vec![(partition, undone)]).await?;
-        }
-        Ok(Some(progress(&found, &self.correction_id(captured)).map_or(Position::ZERO, Progress::high)))
+        Ok(true)
     }
 
     fn correction_id(&self, captured: &CapturedTable) -> SourceId {
@@ -352,14 +390,14 @@ impl TableWatcher {
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());
             while let Some(rows) = difference.next_part().await? {
-                let (others, removals) = difference::split_removals(table, &rows).map_err(arrow_failure)?;
+                let (others, removals) = difference::split_removals(table, &rows)?;
                 let (rows, left) =
                     if way_to_remove.is_none() { (rows, 0) } else { (others, difference::counts(&removals).1) };
                 (found.left, removed) = (found.left + left, removed + difference::counts(&removals).1 - left);
                 let (missing, surplus) = difference::counts(&rows);
                 (found.missing, found.surplus) = (found.missing + missing, found.surplus + surplus);
                 let named = difference::described(table, &rows, MOST_NAMED - found.differences.len());
-                found.differences.extend(named.map_err(arrow_failure)?);
+                found.differences.extend(named?);
                 all.extend((rows.num_rows() > 0).then_some(rows));
                 if !parts.settings.fit_one_batch(&all) || needs_reading && !all.is_empty() {
                     self.open_gap(captured, corrected).await;
@@ -372,8 +410,8 @@ impl TableWatcher {
             let Some(schema) = all.first().map(RecordBatch::schema).filter(|_| removed <= MOST_REMOVED) else {
                 continue;
             };
-            let rows = concat_batches(&schema, &all).map_err(arrow_failure)?;
-            let rows = difference::at_position(table, (partition, &rows), last.plus(1)).map_err(arrow_failure)?;
+            let rows = concat_batches(&schema, &all)?;
+            let rows = difference::at_position(table, (partition, &rows), last.plus(1))?;
             let mut cutter = BatchCutter::new(vec![(id.clone(), Arc::clone(table), *last)], parts.partitions, i64::MAX);
             // The cutter's heartbeats would take the positions of other partitions' corrections.
             let batches = cutter.cut(0, last.plus(1), 0, vec![vec![rows]], false);

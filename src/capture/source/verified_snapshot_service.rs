@@ -2,12 +2,15 @@
 //!
 //! Invariant: rows are taken no faster than `[capture] verify_rate`.
 
-use std::time::Instant;
+use arrow::array::RecordBatch;
+use holdfast_model::id::PartitionId;
+use holdfast_runtime::clock::timer_instant;
+use tokio::time::{Instant, sleep};
 
-use holdfast_runtime::clock::instant;
-use tokio::time::sleep;
-
+use super::chunked_snapshot_service::ChunkConsumer;
 use super::snapshot_rows_service::{SnapshotConsumer, SnapshotPart};
+use crate::blocking_error::WorkError;
+use crate::chunks::chunk_buffer::ChunkRows;
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::interface::Work;
@@ -26,7 +29,18 @@ pub struct VerifiedSnapshot<'a> {
 impl<'a> VerifiedSnapshot<'a> {
     /// Counts the first table's `rows`.
     pub fn new(comparison: &'a TableComparison, settings: &'a Settings, rows: &'a mut u64) -> Self {
-        Self { comparison, settings, rows, fetched: 0, begun: instant() }
+        Self { comparison, settings, rows, fetched: 0, begun: timer_instant() }
+    }
+
+    /// `compared`: `None` for the rows of a parent.
+    async fn add(&mut self, fetched: u64, compared: Option<Vec<(PartitionId, RecordBatch)>>) -> Result<(), WorkError> {
+        self.fetched += fetched;
+        if let Some(rows) = compared {
+            *self.rows += fetched;
+            self.comparison.add(ComparedSide::Database, rows).await?;
+        }
+        sleep(self.settings.time_to_verify(self.fetched).saturating_sub(self.begun.elapsed())).await;
+        Ok(())
     }
 }
 
@@ -40,15 +54,18 @@ impl SnapshotConsumer for VerifiedSnapshot<'_> {
     }
 
     fn take(&mut self, part: SnapshotPart) -> Work<'_, ()> {
-        Box::pin(async move {
-            self.fetched += part.fetched;
-            if part.table == 0 {
-                *self.rows += part.fetched;
-                let rows = part.rows.into_iter().map(|part| (part.partition, part.rows)).collect();
-                self.comparison.add(ComparedSide::Database, rows).await?;
-            }
-            sleep(self.settings.time_to_verify(self.fetched).saturating_sub(self.begun.elapsed())).await;
-            Ok(())
-        })
+        let rows = part.rows.into_iter().map(|part| (part.partition, part.rows));
+        Box::pin(self.add(part.fetched, (part.table == 0).then(|| rows.collect())))
+    }
+}
+
+impl ChunkConsumer for VerifiedSnapshot<'_> {
+    /// Those of a second.
+    fn most_rows(&self) -> u64 {
+        if self.settings.verify_rate == 0 { u64::MAX } else { self.settings.verify_rate }
+    }
+
+    fn take(&mut self, rows: ChunkRows) -> Work<'_, ()> {
+        Box::pin(self.add(rows.fetched, Some(rows.rows)))
     }
 }

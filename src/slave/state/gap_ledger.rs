@@ -1,6 +1,6 @@
 //! The known gaps of a partition, with notes about them. Pure.
 //!
-//! Invariant: every gap in `Applied` is missing, with or without a note. A note adds the reason and the number of changes, and shows gaps
+//! Invariant: every gap in `Applied` is missing, with or without a note, unless a reading's gap stands for it. A note adds the reason and the number of changes, and shows gaps
 //! behind the last change that was counted. The number covers only uncounted changes of the note's span, and is absent if unknown. Rows that
 //! an earlier release has rejected are missing permanently.
 
@@ -10,7 +10,7 @@ use holdfast_model::applied::{Applied, NewPart};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::{GapNote, GapReason};
-use holdfast_model::id::SourceId;
+use holdfast_model::id::{BatchKind, SourceId};
 use holdfast_model::position::{Position, Span};
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,13 @@ pub struct GapLedger {
     rejected: Vec<GapNote>,
     /// Only its rows end this gap, not an empty batch in their place.
     emptied: Option<GapNote>,
+}
+
+/// A table that is read beside its log lacks the positions between the two. The gap at its first position says why.
+fn is_within_reading(applied: &Applied, gap: &Gap) -> bool {
+    let first = applied.get(&gap.source).and_then(|progress| progress.gaps().next());
+    let is_being_read = first == Some(Span::new(Position::ZERO, Position(1)));
+    matches!(gap.source.kind(), BatchKind::Captured { .. }) && is_being_read && first != Some(gap.span)
 }
 
 impl From<Vec<GapNote>> for GapLedger {
@@ -214,6 +221,7 @@ impl GapLedger {
             }
             all.extend(progress.gaps().map(|span| Gap { source: source.clone(), span, note: None }));
         }
+        all.retain(|gap| gap.note.is_some() || !is_within_reading(applied, gap));
         for note in self.rejected.iter().chain(&self.emptied) {
             let is_signed = note.reason == GapReason::Unreadable;
             let changes = note.changes.map(|left| if is_signed { left.cast_signed().unsigned_abs() } else { left });

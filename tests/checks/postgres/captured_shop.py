@@ -270,11 +270,15 @@ class Shop(contextlib.ExitStack):
         # Else a restart might rightly repeat the first reading.
         self.trade()
         self.until_confirmed()
-        earlier = len(self.db.log())
+        earlier, readings = len(self.db.log()), self.readings()
         yield
         self.trade()
         self.agrees()
-        require("CREATE_REPLICATION_SLOT" not in self.db.log()[earlier:], "the table was read again")
+        require("CREATE_REPLICATION_SLOT" not in self.db.log()[earlier:], "a snapshot was taken")
+        require(self.readings() == readings, "the table was read again")
+
+    def readings(self) -> int:
+        return self.holdfast.log().count("reads tables again")
 
     def finish(self) -> None:
         """A case that cannot end with an exact answer ends holdfast itself."""

@@ -16,16 +16,19 @@ from tests.checks.postgres.captured_shop import (
 )
 
 SNAPSHOT = rb"CREATE_REPLICATION_SLOT.*TEMPORARY"
-READING = rb'from only [".\w]+\x00'
+CHUNK = rb"set local enable_sort"
+READING = rb'from only [".\w]+( order by [" \w]+)?\x00'
 
 
 def overtaken(name: str, schema: str, migration: str) -> None:
-    @case(schema, f"{name} after the snapshot began")
-    def steps(shop: Shop) -> None:
-        with shop.barrier().holding(after=SNAPSHOT) as reached:
-            shop.launch()
-            shop.holdfast.until("the snapshot", reached.is_set)
-            shop.run(migration)
+    for what, statement in ("the snapshot", SNAPSHOT), ("a chunk", CHUNK):
+
+        @case(schema, f"{name} after {what} began")
+        def steps(shop: Shop, statement: bytes = statement) -> None:
+            with shop.barrier().holding(after=statement) as reached:
+                shop.launch()
+                shop.holdfast.until("the snapshot", reached.is_set)
+                shop.run(migration)
 
 
 overtaken("rows change", PLAIN, "update orders set amount = 1; delete from orders where id = 1")
@@ -107,6 +110,25 @@ def a_prepared_write_in_another_database_is_named(shop: Shop) -> None:
         other.sql("begin; create table other (); prepare transaction 'forgotten'")
         names_its_blocker(shop, "forgotten")
         other.sql("rollback prepared 'forgotten'")
+
+
+@case(PLAIN + f"create table rates (id int primary key); {full('rates')} alter publication holdfast add table rates")
+def a_write_from_before_the_table_was_published_is_waited_for_while_other_tables_stay_current(shop: Shop) -> None:
+    shop.tiers = '[[table]]\nname = "rates"\nkey = ["id"]\ncolumns = { id = "int" }'
+    shop.source["tables"] = ["public.orders", "public.rates"]
+    del shop.source["into"]
+    shop.start()
+    shop.run("alter publication holdfast drop table rates")
+    shop.reports("not in publication")
+    with shop.db.session() as early:
+        early.sql("begin; insert into rates values (7)")
+        shop.run("alter publication holdfast add table rates")
+        shop.reports('"activity":"reading"')
+        for _ in range(3):
+            shop.trade()
+            shop.agrees()
+        early.sql("commit")
+    require(shop.holdfast.exact("select id from rates", every=0.1) == [[7]], "the early row is missing")
 
 
 def migrates_beside_a_slow_reading(shop: Shop) -> None:

@@ -3,7 +3,19 @@
 from decimal import Decimal
 
 from tests.checks.harness import Json
-from tests.checks.postgres.captured_shop import COLUMNS, PARTITIONED, PLAIN, QUERIES, TABLE, Shop, case, full, require
+from tests.checks.postgres.captured_shop import (
+    COLUMNS,
+    PARTITIONED,
+    PLAIN,
+    PUBLISH,
+    QUERIES,
+    ROWS,
+    TABLE,
+    Shop,
+    case,
+    full,
+    require,
+)
 
 UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 TEXTS = ["", " ", "\\N", "\\.", "NULL", "a\tb\nc\r\\d\b\f\v\x01", "'\",", "🍕é网 "]
@@ -203,3 +215,21 @@ def an_old_row_that_moves_to_another_partition_is_not_archived(shop: Shop) -> No
         insert into orders values (4, 2, 'new', 4)""",
         "update orders set shop = 1 where id in (3, 4)",
     )
+
+
+BY_TIME = f"""create table orders ({COLUMNS}, primary key (id, at)) partition by range (at);
+    create table orders_old partition of orders for values from ('2020-01-01') to ('2020-02-01') partition by hash (id);
+    create table orders_old_0 partition of orders_old for values with (modulus 1, remainder 0);
+    create table orders_new partition of orders for values from ('2020-02-01') to ('2999-01-01');
+    create table archive (like orders); {ROWS} insert into orders values (900, 1, 'paid', 9, '2020-01-31 23:59');
+    {full("orders_old_0", "orders_new")} {PUBLISH}"""
+
+
+@case(BY_TIME)
+def a_partition_of_archived_rows_is_dropped_without_a_reading_and_any_other_with_one(shop: Shop) -> None:
+    shop.table_keys, shop.truth = "archived_after_days = 20", "(table orders union all table archive) as both_tables"
+    shop.start()
+    with shop.without_reread():
+        shop.run("insert into archive table orders_old; drop table orders_old")
+    shop.run("""drop table orders_new; create table orders_next partition of orders default;
+        alter table orders_next replica identity full""")

@@ -1,0 +1,222 @@
+//! Reads a table in chunks, each in a transaction of its own. None needs a slot, or waits for other transactions while it is open.
+//!
+//! Invariant: a chunk has rows only of relations that the log's follower watches, and the catalog was the same before and after it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_runtime::clock::timer_instant;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio::task::JoinSet;
+
+use super::connection::{PostgresConnection, within};
+use super::server::PostgresFacts;
+use super::session::{PostgresSession, catalog_of, empty_without_identity};
+use super::source::PostgresSource;
+use super::table_rows::{give_way, guarded, read_rows, select};
+use crate::blocking_error::WorkError;
+use crate::checkpoint::DefinedTable;
+use crate::chunks::key_bound::{KeyPart, chunk_order};
+use crate::chunks::seen_changes::SeenCommits;
+use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
+use crate::pgoutput::catalog::ServerCatalog;
+use crate::pgoutput::fingerprint::TableFingerprint;
+use crate::pgoutput::layout::TableTree;
+use crate::pgoutput::lsn::Lsn;
+use crate::pgoutput::resume::{ServerRun, TableFingerprints};
+use crate::pgoutput::visibility::SeenTransactions;
+use crate::position::LogPlace;
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::table_names::TableName;
+
+const WRITER_POLL: Duration = Duration::from_millis(100);
+/// The planner knows nothing of `tableoid`, and would sort the table. It would also spend its other processors on it.
+const BEGIN: &str = "\
+    begin read only isolation level repeatable read; \
+    set local lock_timeout = '500ms'; set local enable_sort = off; set local jit = off; set local max_parallel_workers_per_gather = 0; \
+    select json_build_array(pg_snapshot_xmax(now)::text::int8, array(select pg_snapshot_xip(now)::text::int8)) from pg_current_snapshot() now";
+
+/// What the log's follower has last seen of the server.
+pub struct StreamLook {
+    pub run: ServerRun,
+    pub visible: SeenTransactions,
+    /// Above the commits of those.
+    pub end: Lsn,
+    pub fingerprints: Arc<TableFingerprints>,
+}
+
+pub struct PostgresChunks {
+    source: PostgresSource,
+    connection: PostgresConnection,
+    run: ServerRun,
+    captured: CapturedTable,
+    guard: JoinSet<WorkError>,
+    open: Option<OpenChunk>,
+}
+
+struct OpenChunk {
+    visible: SeenTransactions,
+    catalog: ServerCatalog,
+    trees: Vec<TableTree>,
+}
+
+fn narrowed(mut query: String, tree: &TableTree, range: &ChunkRange) -> String {
+    let name = |at: &usize| escape_identifier(&tree.mapping.definition.columns[tree.mapping.used[*at].index].name);
+    let key = Vec::from_iter(range.order.iter().map(name)).join(", ");
+    if let Some(from) = &range.from {
+        let literal = |part: &KeyPart| match part {
+            KeyPart::Int(number) => number.to_string(),
+            KeyPart::Uuid(text) => escape_literal(text),
+        };
+        let word = if tree.relations.len() == 1 { "where" } else { "and" };
+        query += &format!(" {word} ({key}) >= ({})", Vec::from_iter(from.values.iter().map(literal)).join(", "));
+    }
+    query.extend(range.limit.map(|limit| format!(" order by {key} limit {limit}")));
+    query
+}
+
+impl PostgresChunks {
+    pub async fn new(session: PostgresSession, captured: CapturedTable) -> Result<Self, WorkError> {
+        let PostgresSession { source, connection, facts: PostgresFacts { run, pid, .. } } = session;
+        let other = source.session().await?;
+        if other.facts.run != run {
+            return Err(WorkError::other_server());
+        }
+        let guard = JoinSet::from_iter([give_way(other.connection, pid)]);
+        Ok(Self { source, connection, run, captured, guard, open: None })
+    }
+
+    /// A transaction that wrote before the table was published is never sent with those changes.
+    async fn await_open_writes(&mut self) -> Result<(), WorkError> {
+        let catalog = catalog_of(&mut self.connection, std::slice::from_ref(&self.captured)).await?;
+        let oids = Vec::from_iter(catalog.relations.keys());
+        let query = format!(
+            "with locks as materialized (table pg_locks) \
+             select coalesce(json_object_agg(own.transactionid, coalesce(own.pid, 0)), '{{}}') from locks own, locks written \
+              where own.locktype = 'transactionid' and own.mode = 'ExclusiveLock' and own.virtualtransaction = written.virtualtransaction \
+                and written.mode = 'RowExclusiveLock' and written.relation = any (array{oids:?}::oid[]) \
+                and written.database = (select oid from pg_database where datname = current_database())"
+        );
+        // By the id of a transaction, its process. A prepared one has none.
+        let mut writers: BTreeMap<String, u32> = self.connection.json(&query).await?;
+        let deadline = timer_instant() + self.source.settings.answer.duration();
+        while let Some((id, pid)) = writers.first_key_value() {
+            if timer_instant() > deadline {
+                let whose = if *pid == 0 {
+                    format!("the prepared transaction {id}")
+                } else {
+                    format!("the transaction of process {pid}")
+                };
+                return Err(WorkError::Failed(format!(
+                    "{whose} has written to the table, and has to end before it is read"
+                )));
+            }
+            tokio::time::sleep(WRITER_POLL).await;
+            let open: BTreeMap<String, u32> = self.connection.json(&query).await?;
+            writers.retain(|id, _| open.contains_key(id));
+        }
+        Ok(())
+    }
+
+    async fn begin_chunk(&mut self) -> Result<ChunkStart, WorkError> {
+        let Self { connection, source, captured, guard, .. } = self;
+        let begin = async {
+            let visible: SeenTransactions = connection.json(BEGIN).await?;
+            let catalog = catalog_of(connection, std::slice::from_ref(captured)).await?;
+            let trees = TableTree::all(&catalog, captured)?;
+            let setup = source.setup(&catalog, &trees);
+            setup.check_but_for(&empty_without_identity(connection, &setup).await?)?;
+            let locks: String = trees.iter().map(|tree| select(&catalog, tree) + " limit 0;").collect();
+            connection.query(&(locks + "set local statement_timeout = 0")).await?;
+            let open = OpenChunk { visible, catalog, trees };
+            Ok((open.start(connection, captured).await?, open))
+        };
+        let (start, open) = guarded(guard, begin).await?;
+        self.open = Some(open);
+        Ok(start)
+    }
+
+    async fn read_chunk(&mut self, range: &ChunkRange, sink: &mut dyn SnapshotSink) -> Result<LogPlace, WorkError> {
+        let OpenChunk { visible, catalog, trees } = self.open.take().expect("a chunk is begun before it is read");
+        let Self { connection, source, captured, guard, .. } = self;
+        for tree in &trees {
+            let query = narrowed(select(&catalog, tree), tree, range);
+            guarded(guard, read_rows(connection, &catalog, tree, &query, sink)).await?;
+        }
+        connection.query("rollback").await?;
+        // A transaction's snapshot does not cover DDL: a table that was rewritten before it got its lock reads as empty.
+        let own = TableFingerprint::new(&source.setup(&catalog, &trees), Lsn(0));
+        let now = catalog_of(connection, std::slice::from_ref(captured)).await?;
+        let checked = TableTree::all(&now, captured).map_err(|error| error.reason);
+        let checked = checked.and_then(|trees| own.check_unchanged(&source.setup(&now, &trees)));
+        checked.map_err(|reason| WorkError::Failed(format!("since the chunk began, {reason}")))?;
+        let mut looks = source.looks.subscribe();
+        let has_seen_it = |look: &StreamLook| {
+            let followed = look.fingerprints.get(&*captured.table.name);
+            look.run == self.run && look.visible.include(&visible) && followed.is_some_and(|it| it.includes(&own))
+        };
+        let look = async {
+            let look = looks.wait_for(|look| look.as_ref().is_some_and(has_seen_it)).await;
+            look.ok().and_then(|look| Some(look.as_ref()?.end.place())).ok_or_else(WorkError::silence)
+        };
+        let end = within(source.settings.answer.duration(), look).await;
+        end.map_err(|_| WorkError::Failed("the log's follower has not seen the table as it was read".into()))
+    }
+}
+
+impl OpenChunk {
+    async fn start(
+        &self,
+        connection: &mut PostgresConnection,
+        captured: &CapturedTable,
+    ) -> Result<ChunkStart, WorkError> {
+        let Self { visible, catalog, trees } = self;
+        let oids = Vec::from_iter(trees.iter().flat_map(|tree| &tree.relations));
+        // A table's key says nothing of those that inherit from it.
+        let has_one_key = |tree: &&TableTree| {
+            tree.relations.iter().all(|oid| *oid == tree.root || catalog.relations[oid].is_partition)
+        };
+        let only = trees.first().filter(|_| trees.len() == 1).filter(has_one_key);
+        let query = format!(
+            "select json_build_array( \
+                array(select attname from pg_index, unnest(indkey::int2[]) with ordinality part (number, place), pg_attribute \
+                       where indrelid = {} and indisprimary and indisvalid and place <= indnkeyatts \
+                         and attrelid = indrelid and attnum = number order by place), \
+                (select sum(reltuples::int8) from pg_class where oid = any (array{oids:?}::oid[]) and relkind = 'r' and reltuples > 0))",
+            only.map_or(0, |tree| tree.root)
+        );
+        let (primary_key, estimated_rows): (Vec<String>, _) = connection.json(&query).await?;
+        let order = only.map(|tree| {
+            let columns = &catalog.relations[&tree.root].columns;
+            let is_uuid = |declared: &DeclaredColumn| {
+                columns.iter().any(|it| it.name == declared.name && catalog.type_name(it) == Some("uuid"))
+            };
+            chunk_order(&captured.table, &tree.mapping, &primary_key, is_uuid)
+        });
+        Ok(ChunkStart {
+            seen: SeenCommits::Transactions(visible.clone()),
+            order: order.unwrap_or_default(),
+            estimated_rows,
+        })
+    }
+}
+
+impl SourceChunks for PostgresChunks {
+    fn await_writers(&mut self) -> Work<'_, ()> {
+        Box::pin(self.await_open_writes())
+    }
+
+    fn begin(&mut self) -> Work<'_, ChunkStart> {
+        Box::pin(self.begin_chunk())
+    }
+
+    fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace> {
+        Box::pin(self.read_chunk(range, sink))
+    }
+
+    fn confirm<'a>(&'a mut self, _: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {
+        Box::pin(async { self.connection.query("select").await.map(|_| None) })
+    }
+}

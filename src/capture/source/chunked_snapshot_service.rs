@@ -1,0 +1,449 @@
+//! Gives a table's rows as they were at one position of the log, by reading it in chunks. `chunks` says how.
+//!
+//! Invariant: between two chunks, the consumer has exactly what a `ChunkProgress` says. A chunk that fails before any of it was given
+//! is read again. No transaction waits for the consumer, unless the table has no usable key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use holdfast_model::id::{PartitionId, SourceId};
+use holdfast_model::position::{Position, Span};
+use holdfast_model::rows::negated;
+use holdfast_runtime::clock::timer_instant;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::beside_log_service::{LogTap, TappedCut};
+use super::by_difference_service::COUNTING_WAIT;
+use super::counted_at_service::changes_between;
+use super::fitness_service::hidden_table;
+use super::mq_undo_service::MqUndo;
+use super::parts_service::CaptureParts;
+use super::retraction_service::{mq_ends, partitions};
+use crate::binlog::unsure_labels::ShownLabel;
+use crate::blocking_error::{SnapshotFailure, WorkError};
+use crate::checkpoint::pending::{ChunkProgress, READING_END};
+use crate::chunks::chunk_buffer::{ChunkBuffer, ChunkRows};
+use crate::chunks::key_bound::KeyBound;
+use crate::chunks::pace::{ChunkPace, MeasuredChunk};
+use crate::chunks::seen_changes::{ReadChunk, SeenCommits, UnreadRows, positions_of, rows_where};
+use crate::compare::later_changes::LaterChanges;
+use crate::interface::{ChangeSource, ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
+use crate::position::{LogPlace, without_time};
+use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::SourceCell;
+use crate::rows::column_conversion::UsedColumn;
+use crate::rows::table_names::TableName;
+
+const POLL: Duration = Duration::from_millis(5);
+/// While nothing is read, changes are taken back so often.
+const IDLE_POLL: Duration = Duration::from_millis(100);
+/// Of one chunk. The pauses between them outlast a usual migration.
+const MOST_FAILURES: u32 = 8;
+const UNKNOWN_KEY: &str = "a row whose key cannot be read has changed meanwhile";
+
+pub trait ChunkConsumer: Send {
+    /// Of one chunk.
+    fn most_rows(&self) -> u64 {
+        u64::MAX
+    }
+
+    fn take(&mut self, rows: ChunkRows) -> Work<'_, ()>;
+
+    /// It has been given all that this says, and no more.
+    fn save(&mut self, _progress: ChunkProgress) -> Work<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// The database has sent so many rows in this time, and has about `estimated_rows`.
+    fn note_chunk(&mut self, _took: Duration, _estimated_rows: Option<u64>) {}
+}
+
+/// A table, and where its chunks and its changes come from.
+#[derive(Clone, Copy)]
+pub struct ChunkedTable<'a> {
+    pub parts: &'a CaptureParts,
+    pub source: &'a dyn ChangeSource,
+    pub captured: &'a CapturedTable,
+    /// The one whose log is followed.
+    pub server: &'a str,
+}
+
+impl ChunkedTable<'_> {
+    /// For the changes after `floor` that the follower has not cut yet.
+    pub fn tap(self, floor: Position) -> LogTap {
+        self.parts.beside.tap(&self.captured.table.name, floor, self.parts.settings.in_flight_bytes.bytes())
+    }
+
+    /// A position from `floor` on, as of which the table can be read.
+    pub async fn start(self, floor: Position) -> Result<ChunkProgress, WorkError> {
+        // What is cut later is published later.
+        let mq_from = mq_ends(self.parts).await?;
+        Ok(ChunkProgress::at(started(&self.tap(floor)).await?, mq_from))
+    }
+
+    async fn connect(self) -> Result<Box<dyn SourceChunks>, WorkError> {
+        let mut session = self.source.connect().await?;
+        if session.server() != self.server {
+            return Err(WorkError::other_server());
+        }
+        hidden_table(self.parts, &mut *session, self.captured).await?.map_or(Ok(()), Err)?;
+        session.chunks(self.captured.clone()).await
+    }
+}
+
+/// Fails once the log has stood still for long.
+struct LogStall {
+    position: Position,
+    since: Instant,
+}
+
+impl LogStall {
+    fn new() -> Self {
+        Self { position: Position::ZERO, since: timer_instant() }
+    }
+
+    async fn wait(&mut self, tap: &LogTap) -> Result<(), WorkError> {
+        if tap.followed_to() > self.position {
+            *self = Self { position: tap.followed_to(), since: timer_instant() };
+        }
+        if self.since.elapsed() > COUNTING_WAIT {
+            return Err(WorkError::Failed("the source's log is not followed".into()));
+        }
+        sleep(POLL).await;
+        Ok(())
+    }
+}
+
+async fn started(tap: &LogTap) -> Result<Position, WorkError> {
+    let mut stall = LogStall::new();
+    loop {
+        match tap.start() {
+            Some(start) => return Ok(start),
+            None => stall.wait(tap).await?,
+        }
+    }
+}
+
+pub struct ChunkedSnapshot<'a> {
+    table: ChunkedTable<'a>,
+    consumer: &'a mut dyn ChunkConsumer,
+    tap: LogTap,
+    next: Option<KeyBound>,
+    taken_back_to: Position,
+    rows: u64,
+    pace: ChunkPace,
+    saved_at: Instant,
+    /// The consumer has no part of a chunk.
+    is_between_chunks: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum ChunkOutcome {
+    RowsAreLeft,
+    TableIsRead,
+}
+
+impl<'a> ChunkedSnapshot<'a> {
+    /// Takes back what the stream `id` has published since this progress: the log's changes of unread rows, and all within `cut_off`.
+    /// `tap`: its floor is where the progress has the log.
+    pub async fn resume(
+        table: ChunkedTable<'a>,
+        consumer: &'a mut dyn ChunkConsumer,
+        tap: LogTap,
+        id: &SourceId,
+        progress: ChunkProgress,
+        cut_off: Option<Span>,
+    ) -> Result<Self, SnapshotFailure> {
+        let (parts, start) = (table.parts, started(&tap).await?);
+        let spans = Vec::from_iter(cut_off.into_iter().chain([changes_between(progress.taken_back_to, start)]));
+        let unread = UnreadRows { from: progress.next.as_ref(), chunk: None };
+        for (partition, offset) in partitions(parts).zip(&progress.mq_from) {
+            let wanted = LaterChanges::within(id.clone(), &spans);
+            let mut undo = MqUndo::new(parts, &table.captured.table, partition, *offset, wanted);
+            while let Some(rows) = undo.next_rows().await? {
+                let is_own = |row: usize| positions_of(&rows)[row] as u128 <= READING_END.0;
+                let is_meant = |row| if is_own(row) { Some(true) } else { unread.see(&rows, row, &Default::default()) };
+                let rows = rows_where(&rows, is_meant).ok_or(SnapshotFailure::LostProgress(UNKNOWN_KEY.into()))?;
+                let most = parts.settings.rows_of_a_batch(&rows);
+                for first in (0..rows.num_rows()).step_by(most) {
+                    let part = rows.slice(first, most.min(rows.num_rows() - first));
+                    consumer.take(ChunkRows { rows: vec![(partition, part)], ..ChunkRows::default() }).await?;
+                }
+            }
+        }
+        let pace = ChunkPace::new(&parts.settings, consumer.most_rows());
+        let ChunkProgress { next, rows, mq_from, .. } = progress;
+        // If the tap is too full by now, the next attempt has less to do.
+        consumer.save(ChunkProgress { next: next.clone(), taken_back_to: start, mq_from, rows }).await?;
+        Ok(Self {
+            table,
+            consumer,
+            tap,
+            next,
+            taken_back_to: start,
+            rows,
+            pace,
+            saved_at: timer_instant(),
+            is_between_chunks: true,
+        })
+    }
+
+    /// Goes on taking changes back until then.
+    pub async fn idle<T>(&mut self, until: impl Future<Output = T>) -> Result<T, WorkError> {
+        let mut until = pin!(until);
+        loop {
+            self.catch_up().await?;
+            if let Ok(result) = tokio::time::timeout(IDLE_POLL, &mut until).await {
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Reads the further chunks. Gives the labels with a question mark that their rows had.
+    pub async fn read(mut self) -> Result<BTreeSet<ShownLabel>, SnapshotFailure> {
+        self.idle_until_followed(without_time(self.taken_back_to)).await?;
+        let (mut labels, mut failures) = (BTreeSet::new(), 0);
+        loop {
+            match self.read_on_one_connection(&mut labels, &mut failures).await {
+                Err(SnapshotFailure::Work(WorkError::Failed(reason)))
+                    if self.is_between_chunks && failures < MOST_FAILURES =>
+                {
+                    info!(table = &*self.table.captured.table.name, reason, "a chunk is read again");
+                    failures += 1;
+                    self.pace.on_failure();
+                    self.idle(sleep(self.table.parts.settings.retry().delay(failures).duration())).await?;
+                }
+                result => break result?,
+            }
+        }
+        // A table that the user cannot see any more has looked empty.
+        let ChunkedTable { parts, source, captured, .. } = self.table;
+        let hidden = hidden_table(parts, &mut *source.connect().await?, captured).await?;
+        hidden.map_or(Ok(labels), |error| Err(WorkError::from(error).into()))
+    }
+
+    async fn read_on_one_connection(
+        &mut self,
+        labels: &mut BTreeSet<ShownLabel>,
+        failures: &mut u32,
+    ) -> Result<(), SnapshotFailure> {
+        let mut chunks = self.table.connect().await?;
+        if self.next.is_none() {
+            self.idle(chunks.await_writers()).await??;
+        }
+        loop {
+            let outcome = self.read_chunk(&mut *chunks).await?;
+            labels.append(&mut chunks.take_confirmed_labels());
+            *failures = 0;
+            if outcome == ChunkOutcome::TableIsRead {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn read_chunk(&mut self, chunks: &mut dyn SourceChunks) -> Result<ChunkOutcome, SnapshotFailure> {
+        let ChunkedTable { parts, captured, .. } = self.table;
+        let turn = self.idle(parts.beside.chunk_turn.acquire()).await?;
+        let ChunkStart { seen, order, estimated_rows } = chunks.begin().await?;
+        if !seen.include(self.taken_back_to) {
+            return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()).into());
+        }
+        if self.next.as_ref().is_some_and(|next| next.columns != order) {
+            return Err(SnapshotFailure::LostProgress("it has another primary key now".into()));
+        }
+        let range =
+            ChunkRange { from: self.next.clone(), limit: self.pace.rows().filter(|_| !order.is_empty()), order };
+        let begun = timer_instant();
+        let buffer = ChunkBuffer::new(parts.buffer(captured), parts.settings.clone(), &range);
+        if range.limit.is_none() {
+            drop(turn);
+            self.is_between_chunks = false;
+            let mut sink = StreamedChunk { snapshot: self, buffer, seen: &seen, estimated_rows, begun };
+            let end = chunks.read(&range, &mut sink).await?;
+            return self.end_streamed(chunks, &seen, end).await;
+        }
+        let mut held = HeldChunk { buffer, parts: Vec::new(), bytes: 0, most_bytes: self.pace.byte_limit() };
+        let end = chunks.read(&range, &mut held).await?;
+        let measured = MeasuredChunk { rows: held.buffer.fetched(), bytes: held.bytes, took: begun.elapsed() };
+        drop(turn);
+        let outcome = self.use_held(chunks, held, &seen, end, measured).await?;
+        self.consumer.note_chunk(measured.took, estimated_rows);
+        Ok(outcome)
+    }
+
+    async fn use_held(
+        &mut self,
+        chunks: &mut dyn SourceChunks,
+        held: HeldChunk,
+        seen: &SeenCommits,
+        end: LogPlace,
+        measured: MeasuredChunk,
+    ) -> Result<ChunkOutcome, SnapshotFailure> {
+        let until = held.buffer.last_key().cloned();
+        if held.buffer.is_at_limit() && (until.is_none() || until == self.next) {
+            self.pace.on_undivided();
+            return Ok(ChunkOutcome::RowsAreLeft);
+        }
+        let mut stall = LogStall::new();
+        while self.tap.followed_to() < end.position() {
+            if self.tap.is_half_full() {
+                // The log is far behind, and its changes cannot wait for this chunk.
+                drop(held);
+                self.idle_until_followed(end.position()).await?;
+                return Ok(ChunkOutcome::RowsAreLeft);
+            }
+            stall.wait(&self.tap).await?;
+        }
+        self.confirm(chunks).await?;
+        self.is_between_chunks = false;
+        self.take_back(Some(ReadChunk { until: until.as_ref(), seen })).await?;
+        for part in ChunkRows::below(held.parts, until.as_ref()) {
+            self.give(part).await?;
+        }
+        if until.is_none() {
+            return Ok(ChunkOutcome::TableIsRead);
+        }
+        (self.next, self.is_between_chunks) = (until, true);
+        let rest = self.pace.on_read(measured);
+        if !rest.is_zero() {
+            self.idle(sleep(rest)).await?;
+        }
+        Ok(ChunkOutcome::RowsAreLeft)
+    }
+
+    async fn end_streamed(
+        &mut self,
+        chunks: &mut dyn SourceChunks,
+        seen: &SeenCommits,
+        end: LogPlace,
+    ) -> Result<ChunkOutcome, SnapshotFailure> {
+        let mut stall = LogStall::new();
+        loop {
+            let has_passed = self.tap.followed_to() >= end.position();
+            self.take_back(Some(ReadChunk { until: None, seen })).await?;
+            if has_passed {
+                return self.confirm(chunks).await.map(|()| ChunkOutcome::TableIsRead);
+            }
+            stall.wait(&self.tap).await?;
+        }
+    }
+
+    async fn confirm(&mut self, chunks: &mut dyn SourceChunks) -> Result<(), SnapshotFailure> {
+        let followed = self.table.parts.known.get(&self.table.captured.table.name).defined;
+        chunks.confirm(&followed).await?.map_or(Ok(()), |name| Err(SnapshotFailure::OtherDefinition(name)))
+    }
+
+    async fn idle_until_followed(&mut self, position: Position) -> Result<(), WorkError> {
+        let mut stall = LogStall::new();
+        while self.tap.followed_to() < position {
+            self.catch_up().await?;
+            stall.wait(&self.tap).await?;
+        }
+        Ok(())
+    }
+
+    /// Between two chunks.
+    async fn catch_up(&mut self) -> Result<(), WorkError> {
+        let parts = self.table.parts;
+        let is_due = self.saved_at.elapsed() >= parts.settings.save.duration();
+        let mq_from = if is_due { Some(mq_ends(parts).await?) } else { None };
+        self.is_between_chunks = false;
+        self.take_back(None).await?;
+        if let Some(mq_from) = mq_from {
+            let progress =
+                ChunkProgress { next: self.next.clone(), taken_back_to: self.taken_back_to, mq_from, rows: self.rows };
+            self.consumer.save(progress).await?;
+            self.saved_at = timer_instant();
+        }
+        self.is_between_chunks = true;
+        Ok(())
+    }
+
+    async fn give(&mut self, rows: ChunkRows) -> Result<(), WorkError> {
+        self.rows += rows.fetched;
+        self.consumer.take(rows).await
+    }
+
+    async fn take_back(&mut self, chunk: Option<ReadChunk<'_>>) -> Result<(), WorkError> {
+        let (cuts, to) = self.tap.take()?;
+        let unread = UnreadRows { from: self.next.as_ref(), chunk };
+        let mut seen = BTreeMap::<PartitionId, Vec<RecordBatch>>::new();
+        for TappedCut { rows, ids } in cuts {
+            for (partition, rows) in rows {
+                let rows = rows_where(&rows, |row| unread.see(&rows, row, &ids));
+                let rows = rows.ok_or_else(|| WorkError::Failed(UNKNOWN_KEY.into()))?;
+                seen.entry(partition).or_default().extend((rows.num_rows() > 0).then(|| negated(&rows)));
+            }
+            if seen.values().any(|rows| !self.table.parts.settings.fit_one_batch(rows)) {
+                self.consumer.take(merged(std::mem::take(&mut seen))).await?;
+            }
+        }
+        if seen.values().any(|rows| !rows.is_empty()) {
+            self.consumer.take(merged(seen)).await?;
+        }
+        self.taken_back_to = to;
+        Ok(())
+    }
+}
+
+fn merged(by_partition: BTreeMap<PartitionId, Vec<RecordBatch>>) -> ChunkRows {
+    let one = |(partition, all): (PartitionId, Vec<RecordBatch>)| {
+        Some((partition, concat_batches(&all.first()?.schema(), &all).expect("they are of one table")))
+    };
+    ChunkRows { rows: by_partition.into_iter().filter_map(one).collect(), ..ChunkRows::default() }
+}
+
+/// It stays in memory, so that its transaction ends at once.
+struct HeldChunk {
+    buffer: ChunkBuffer,
+    parts: Vec<ChunkRows>,
+    bytes: usize,
+    most_bytes: usize,
+}
+
+impl SnapshotSink for HeldChunk {
+    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
+        self.buffer.push(table, used, cells)
+    }
+
+    fn flush(&mut self) -> Work<'_, ()> {
+        self.bytes += self.buffer.bytes();
+        self.parts.push(self.buffer.cut());
+        let is_too_large = self.bytes > self.most_bytes;
+        Box::pin(async move {
+            // The log's follower may share this thread.
+            tokio::task::yield_now().await;
+            if is_too_large { Err(WorkError::Failed("its rows are wider than those before".into())) } else { Ok(()) }
+        })
+    }
+}
+
+/// It has all further rows of the table.
+struct StreamedChunk<'s, 'a> {
+    snapshot: &'s mut ChunkedSnapshot<'a>,
+    buffer: ChunkBuffer,
+    seen: &'s SeenCommits,
+    estimated_rows: Option<u64>,
+    /// The last flush.
+    begun: Instant,
+}
+
+impl SnapshotSink for StreamedChunk<'_, '_> {
+    fn push(&mut self, table: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
+        self.buffer.push(table, used, cells)
+    }
+
+    fn flush(&mut self) -> Work<'_, ()> {
+        Box::pin(async move {
+            self.snapshot.give(self.buffer.cut()).await?;
+            let took = std::mem::replace(&mut self.begun, timer_instant()).elapsed();
+            self.snapshot.consumer.note_chunk(took, self.estimated_rows);
+            tokio::task::yield_now().await;
+            self.snapshot.take_back(Some(ReadChunk { until: None, seen: self.seen })).await
+        })
+    }
+}

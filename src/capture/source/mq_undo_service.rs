@@ -1,0 +1,70 @@
+//! Reads what a stream has published in some spans back from mq, with the opposite weights.
+//!
+//! Invariant: it gives exactly the rows that count, or fails. It waits for batches that are on their way, but not for long.
+
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use holdfast_model::id::PartitionId;
+use holdfast_model::rows::body_schema;
+use holdfast_model::schema::Table;
+use holdfast_tiers::mq::Offset;
+
+use super::by_difference_service::COUNTING_WAIT;
+use super::parts_service::{CaptureParts, tier_failure};
+use crate::blocking_error::{SnapshotFailure, WorkError};
+use crate::compare::later_changes::LaterChanges;
+
+const POLL: Duration = Duration::from_millis(20);
+
+pub struct MqUndo<'a> {
+    parts: &'a CaptureParts,
+    table: &'a Table,
+    partition: PartitionId,
+    offset: Offset,
+    wanted: LaterChanges,
+    /// At mq's end.
+    waited: Duration,
+}
+
+impl<'a> MqUndo<'a> {
+    /// mq has none of the wanted changes before `offset`.
+    pub fn new(
+        parts: &'a CaptureParts,
+        table: &'a Table,
+        partition: PartitionId,
+        offset: Offset,
+        wanted: LaterChanges,
+    ) -> Self {
+        Self { parts, table, partition, offset, wanted, waited: Duration::ZERO }
+    }
+
+    /// The next rows, with weights and positions. `None`: there are no more.
+    pub async fn next_rows(&mut self) -> Result<Option<RecordBatch>, SnapshotFailure> {
+        let Self { parts, table, partition, .. } = *self;
+        while !self.wanted.is_complete() {
+            let read = parts.mq.read(partition, self.offset, parts.settings.read_bytes.bytes()).await;
+            let read = read.map_err(tier_failure)?;
+            if !(read.low..=read.end).contains(&self.offset) || self.waited > COUNTING_WAIT {
+                let reason =
+                    format!("mq lacks changes of partition {partition}; [gate] mq_keep sets how long it keeps them");
+                return Err(SnapshotFailure::LostProgress(reason));
+            }
+            let Some((last, _)) = read.batches.last() else {
+                tokio::time::sleep(POLL).await;
+                self.waited += POLL;
+                continue;
+            };
+            self.offset = last + 1;
+            let undone = read.batches.iter().filter_map(|(_, batch)| self.wanted.undo(table, batch).transpose());
+            let undone = undone.collect::<Result<Vec<_>, _>>().map_err(|error| WorkError::Failed(error.to_string()))?;
+            if !undone.is_empty() {
+                // The log's batches are small, and each costs more than its rows.
+                let all = concat_batches(&body_schema(table, true, true), &undone);
+                return Ok(Some(all.map_err(|error| WorkError::Failed(error.to_string()))?));
+            }
+        }
+        Ok(None)
+    }
+}

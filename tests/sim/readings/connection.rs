@@ -1,0 +1,311 @@
+//! The database in memory behind capture's interface, with delays and lost connections.
+//!
+//! Invariant: it keeps what the interface promises and no more, unless a bug is planted.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use holdfast::capture::binlog::column_mapping::ColumnMapping;
+use holdfast::capture::blocking_error::{BlockingError, WorkError};
+use holdfast::capture::cascade::rule::KeyActions;
+use holdfast::capture::checkpoint::{DefinedTable, LogCheckpoint, Resume};
+use holdfast::capture::chunks::key_bound::{KeyPart, chunk_order};
+use holdfast::capture::chunks::seen_changes::SeenCommits;
+use holdfast::capture::interface::*;
+use holdfast::capture::join::key_match::KeyMatch;
+use holdfast::capture::log_owner::LogOwner;
+use holdfast::capture::position::LogPlace;
+use holdfast::capture::rows::captured_table::CapturedTable;
+use holdfast::capture::rows::cell::SourceCell;
+use holdfast::capture::rows::column_conversion::DeclaredColumn;
+use holdfast::capture::rows::table_names::{NameCase, TableName};
+use holdfast::model::position::Position;
+use holdfast::runtime::clock::Clock;
+use tokio::time::sleep;
+
+use super::ReadingBug;
+use super::database::{COLUMNS, Database, ORDERS, Row, Rows, TABLES, commits_before, place};
+
+/// So a chunk has some dozen rows.
+const ROW_TIME: Duration = Duration::from_millis(10);
+
+#[derive(Clone)]
+pub struct Connection {
+    pub database: Arc<Mutex<Database>>,
+    pub clock: Clock,
+    pub bug: Option<ReadingBug>,
+    /// Of each request.
+    pub failures_permille: Arc<Mutex<u64>>,
+}
+
+fn index_of(captured: &CapturedTable) -> usize {
+    TABLES.iter().position(|name| *name == &*captured.table.name).unwrap()
+}
+
+fn name_of(captured: &CapturedTable) -> TableName {
+    TableName::new("shop", TABLES[index_of(captured)])
+}
+
+fn mapping(captured: &CapturedTable) -> ColumnMapping {
+    let column =
+        |name: &str| DeclaredColumn { name: name.into(), sql_type: "bigint".into(), ..DeclaredColumn::default() };
+    ColumnMapping::new(&captured.table, &name_of(captured), COLUMNS.map(column).to_vec().into()).unwrap()
+}
+
+fn cells(mapping: &ColumnMapping, row: Row) -> Vec<SourceCell<'static>> {
+    mapping.used.iter().map(|used| SourceCell::Int(row[used.index])).collect()
+}
+
+impl Connection {
+    pub fn database(&self) -> MutexGuard<'_, Database> {
+        self.database.lock().unwrap()
+    }
+
+    async fn request(&self) -> Result<(), WorkError> {
+        let delay_ms = *self.database().random.pick(&[1, 1, 1, 5, 30]);
+        sleep(Duration::from_millis(delay_ms)).await;
+        let fails = self.database().random.permille(*self.failures_permille.lock().unwrap());
+        if fails { Err(WorkError::silence()) } else { Ok(()) }
+    }
+}
+
+impl ChangeSource for Connection {
+    fn connect(&self) -> Work<'_, Box<dyn SourceSession>> {
+        Box::pin(async { self.request().await.map(|()| Box::new(self.clone()) as _) })
+    }
+
+    fn check<'a>(&'a self, _: &'a [CapturedTable], _: bool) -> Work<'a, (String, Vec<String>)> {
+        unreachable!("only doctor checks")
+    }
+}
+
+impl SourceSession for Connection {
+    fn server(&self) -> String {
+        "memory".into()
+    }
+
+    fn name_case(&self) -> NameCase {
+        NameCase::Matters
+    }
+
+    fn inspect<'a>(&'a mut self, _: &'a CapturedTable, _: FitFor) -> Work<'a, KeyActions> {
+        Box::pin(async { self.request().await.map(|()| KeyActions::default()) })
+    }
+
+    fn key_match<'a>(&'a mut self, _: &'a CapturedTable) -> Work<'a, KeyMatch> {
+        Box::pin(async { Ok(KeyMatch::Spelling) })
+    }
+
+    fn check_log<'a>(&'a mut self, _: &'a Resume, _: Published<'a>) -> Work<'a, ()> {
+        Box::pin(self.request())
+    }
+
+    fn log_end<'a>(&'a mut self, _: &'a [CapturedTable]) -> Work<'a, Resume> {
+        unreachable!("the source reads its tables, and never loses its log")
+    }
+
+    fn snapshot(
+        self: Box<Self>,
+        tables: Vec<CapturedTable>,
+        purpose: SnapshotPurpose,
+    ) -> Work<'static, Box<dyn SourceSnapshot>> {
+        Box::pin(async move {
+            self.request().await?;
+            let end = self.database().log.len();
+            while purpose != SnapshotPurpose::Definitions && self.database().visible_end(self.clock.now_ms()) < end {
+                sleep(ROW_TIME).await;
+            }
+            Ok(Box::new(Definitions { place: place(end), tables }) as _)
+        })
+    }
+
+    fn chunks(self: Box<Self>, captured: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
+        Box::pin(async move { Ok(Box::new(Chunks { connection: *self, captured, rows: Rows::new(), end: 0 }) as _) })
+    }
+
+    fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {
+        let (next, defined) = (commits_before(at.resume.place), at.resume.tables.clone());
+        Ok(Box::new(Log { connection: self.clone(), tables, defined, next, read_to: at.position, ids: Vec::new() }))
+    }
+}
+
+struct Definitions {
+    place: LogPlace,
+    tables: Vec<CapturedTable>,
+}
+
+impl SourceSnapshot for Definitions {
+    fn place(&self) -> LogPlace {
+        self.place
+    }
+
+    fn resume(&mut self) -> Work<'_, Resume> {
+        let since = self.place.position();
+        let defined =
+            |it: &CapturedTable| DefinedTable { name: name_of(it), definition: mapping(it).definition, since };
+        let tables = Arc::new(self.tables.iter().map(defined).collect());
+        Box::pin(async { Ok(Resume { place: self.place, tables, ..Resume::default() }) })
+    }
+
+    fn read<'a>(&'a mut self, _: usize, _: &'a mut dyn SnapshotSink, _: bool) -> Work<'a, ()> {
+        unreachable!("no table is joined")
+    }
+
+    fn end(self: Box<Self>) -> Work<'static, ()> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+struct Chunks {
+    connection: Connection,
+    captured: CapturedTable,
+    rows: Rows,
+    end: usize,
+}
+
+impl SourceChunks for Chunks {
+    fn begin(&mut self) -> Work<'_, ChunkStart> {
+        Box::pin(async {
+            self.connection.request().await?;
+            let database = self.connection.database();
+            let (rows, mut seen) = database.snapshot(index_of(&self.captured), self.connection.clock.now_ms());
+            if self.connection.bug == Some(ReadingBug::SeesAll) {
+                seen = SeenCommits::Before(place(database.log.len() + 1_000));
+            }
+            (self.rows, self.end) = (rows, database.log.len());
+            let key = Vec::from_iter(database.key.iter().map(|name| name.to_string()));
+            let order = chunk_order(&self.captured.table, &mapping(&self.captured), &key, |_| false);
+            Ok(ChunkStart { seen, order, estimated_rows: Some(self.rows.len() as u64) })
+        })
+    }
+
+    fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace> {
+        Box::pin(async move {
+            let mapping = mapping(&self.captured);
+            let key = |row: &Row| Vec::from_iter(range.order.iter().map(|at| row[mapping.used[*at].index]));
+            let number = |part: &KeyPart| if let KeyPart::Int(number) = part { *number } else { unreachable!() };
+            let from = Vec::from_iter(range.from.iter().flat_map(|from| &from.values).map(number));
+            let mut rows = Vec::from_iter(self.rows.values().copied().filter(|row| key(row) >= from));
+            rows.sort_by_key(key);
+            rows.truncate(range.limit.map_or(usize::MAX, |limit| limit as usize));
+            for (row, sent) in rows.into_iter().zip(1..) {
+                if index_of(&self.captured) == ORDERS {
+                    sleep(ROW_TIME).await;
+                    let mut database = self.connection.database();
+                    (database.sent_rows, database.largest_chunk) =
+                        (database.sent_rows + 1, database.largest_chunk.max(sent));
+                }
+                if sink.push(&name_of(&self.captured), &mapping.used, &cells(&mapping, row)) {
+                    sink.flush().await?;
+                }
+            }
+            self.connection.request().await.and(sink.flush().await)?;
+            Ok(place(if self.connection.bug == Some(ReadingBug::EndsEarly) { 0 } else { self.end }))
+        })
+    }
+
+    fn confirm<'a>(&'a mut self, _: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {
+        Box::pin(async { self.connection.request().await.map(|()| None) })
+    }
+}
+
+struct Log {
+    connection: Connection,
+    tables: Vec<FollowedTable>,
+    defined: Arc<Vec<DefinedTable>>,
+    /// The number of the next commit.
+    next: usize,
+    read_to: Position,
+    ids: Vec<(LogPlace, u32)>,
+}
+
+impl Log {
+    fn read_commit(&mut self, database: &Database) -> Result<(), BlockingError> {
+        let (commit, at) = (&database.log[self.next], place(self.next));
+        for FollowedTable { captured, buffer, .. } in &mut self.tables {
+            if self.defined.iter().any(|it| it.name == name_of(captured) && at.position() < it.since) {
+                continue;
+            }
+            if commit.truncated == Some(index_of(captured)) {
+                return Err(BlockingError::read_again(vec![captured.table.name.clone()], "it was truncated"));
+            }
+            let mapping = mapping(captured);
+            for (change, number) in commit.changes.iter().zip(0..).filter(|(it, _)| it.table == index_of(captured)) {
+                for (row, weight, half) in [(change.before, -1, 1), (change.after, 1, 2)] {
+                    row.inspect(|row| {
+                        buffer
+                            .push(&mapping.used, &cells(&mapping, *row), weight, at.row_position(number * 2 + half))
+                            .unwrap()
+                    });
+                }
+            }
+        }
+        self.ids.push((at, self.next as u32));
+        self.next += 1;
+        self.read_to = self.read_to.max(place(self.next).position());
+        Ok(())
+    }
+}
+
+impl SourceLog for Log {
+    fn open<'a>(&'a mut self, _: LogOwner, _: Published<'a>) -> Work<'a, ()> {
+        Box::pin(self.connection.request())
+    }
+
+    fn close(&mut self) {}
+
+    fn read(&mut self) -> Work<'_, bool> {
+        Box::pin(async {
+            let connection = self.connection.clone();
+            connection.request().await?;
+            let database = connection.database();
+            let passes_all = connection.bug == Some(ReadingBug::InvisibleCommitsPass);
+            let end = if passes_all { database.log.len() } else { database.visible_end(connection.clock.now_ms()) };
+            // So it falls behind, and needs a while to catch up.
+            for _ in self.next..end.min(self.next + 2) {
+                self.read_commit(&database)?;
+            }
+            Ok(false)
+        })
+    }
+
+    fn end(&mut self) -> Result<(Option<LogEndMark>, Option<String>), WorkError> {
+        Ok((Some((self.connection.clock.now_ms(), place(self.connection.database().log.len()))), None))
+    }
+
+    fn reach(&mut self, (at_ms, end): LogEndMark, is_heartbeat: bool) -> bool {
+        let is_reached = end <= place(self.next);
+        if is_reached && is_heartbeat {
+            self.read_to = self.read_to.max(place(self.next).idle_position(at_ms));
+        }
+        is_reached
+    }
+
+    fn position(&self) -> Position {
+        self.read_to
+    }
+
+    fn cut(&mut self, _: Option<LogPlace>) -> CutChanges {
+        let rows = self.tables.iter_mut().map(|table| table.buffer.cut()).collect();
+        CutChanges {
+            to: self.read_to,
+            is_commit: true,
+            rows,
+            ids: std::mem::take(&mut self.ids).into(),
+            ..CutChanges::default()
+        }
+    }
+
+    fn resume(&self) -> Resume {
+        Resume { place: place(self.next), tables: self.defined.clone(), ..Resume::default() }
+    }
+
+    fn tables(&self) -> Vec<LoggedTables> {
+        let of = |table: &FollowedTable| LoggedTables {
+            defined: self.defined.iter().filter(|it| it.name == name_of(&table.captured)).cloned().collect(),
+            undefined: BTreeSet::new(),
+        };
+        self.tables.iter().map(of).collect()
+    }
+}

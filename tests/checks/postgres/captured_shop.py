@@ -87,6 +87,7 @@ class Shop(contextlib.ExitStack):
         self.source: Json = {"name": "shop", "kind": "postgres", "tables": ["public.orders"], "into": "orders"}
         self.table_keys = ""
         self.tiers = ""
+        self.other_tables = ""
         self.connect_to(db.port)
         self.set_password(PASSWORD)
         # Where the shop writes, and what holdfast has to equal.
@@ -168,7 +169,7 @@ class Shop(contextlib.ExitStack):
         lines = [CONFIG, self.table_keys, self.tiers]
         for heading, keys in ("[table.columns]", self.columns), ("[capture]", self.capture), ("[[source]]", source):
             lines += [heading, *(f"{key} = {json.dumps(value)}" for key, value in keys.items())]
-        self.holdfast.config.write_text("\n".join(lines))
+        self.holdfast.config.write_text("\n".join([*lines, self.other_tables]))
 
     def launch(self) -> None:
         # The case may have chosen another `truth`.

@@ -114,7 +114,7 @@ def a_prepared_write_in_another_database_is_named(shop: Shop) -> None:
 
 @case(PLAIN + f"create table rates (id int primary key); {full('rates')} alter publication holdfast add table rates")
 def a_write_from_before_the_table_was_published_is_waited_for_while_other_tables_stay_current(shop: Shop) -> None:
-    shop.tiers = '[[table]]\nname = "rates"\nkey = ["id"]\ncolumns = { id = "int" }'
+    shop.other_tables = '[[table]]\nname = "rates"\nkey = ["id"]\ncolumns = { id = "int" }'
     shop.source["tables"] = ["public.orders", "public.rates"]
     del shop.source["into"]
     shop.start()

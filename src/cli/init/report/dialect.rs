@@ -132,7 +132,9 @@ impl Rewriter<'_> {
         self.remarks.extend(times::clock_change_remark(expr, self.scope));
         if self.server != SourceKind::Postgres {
             times::zero_date_to_null(expr, self.scope)?;
-            return times::digits_refusal(expr, self.scope).map_or(Ok(()), Err);
+            let refusal =
+                times::digits_refusal(expr, self.scope).or_else(|| times::zone_refusal(expr, self.scope, self.server));
+            return refusal.map_or(Ok(()), Err);
         }
         if let Some(padded) = padding::seen_by(expr, self.scope) {
             return Err(format!(
@@ -140,7 +142,8 @@ impl Rewriter<'_> {
             ));
         }
         json::refusal(expr).or_else(|| times::printed_refusal(expr, self.scope)).map_or(Ok(()), Err)?;
-        times::constant_refusal(expr, self.scope).map_or(Ok(()), Err)?;
+        times::cut_constants_to_dates(expr, self.scope);
+        times::zone_refusal(expr, self.scope, self.server).map_or(Ok(()), Err)?;
         self.remarks.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)
     }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use holdfast_model::schema::ColumnType;
 use sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, Value, Visit, Visitor,
+    BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, TypedString, Value, Visit, Visitor,
 };
 
 use super::subqueries::SubqueryValues;
@@ -192,7 +192,9 @@ impl<'a> ReportScope<'a> {
                 _ => None,
             },
             Expr::UnaryOp { expr, .. } => self.kind_within(expr, aliases),
-            Expr::Cast { data_type, .. } => ValueKind::of_type(data_type),
+            Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
+                ValueKind::of_type(data_type)
+            }
             Expr::AtTimeZone { .. } => Some(ValueKind::Timestamp),
             Expr::BinaryOp { op: LongArrow | HashLongArrow | StringConcat, .. } => Some(ValueKind::Text),
             Expr::BinaryOp { left, op: Plus | Minus | Multiply | Divide | Modulo, right } => {
@@ -291,7 +293,8 @@ impl<'a> ReportScope<'a> {
                     (ValueKind::of_column(found.column) == Some(ValueKind::Timestamp)).then_some(found.column.has_zone)
                 }))
             }
-            Expr::Cast { data_type: DataType::Timestamp(_, zone), .. } => {
+            Expr::Cast { data_type: DataType::Timestamp(_, zone), .. }
+            | Expr::TypedString(TypedString { data_type: DataType::Timestamp(_, zone), .. }) => {
                 Some(matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone))
             }
             Expr::AtTimeZone { timestamp, .. } => has_zone(timestamp).map(|had_one| !had_one),

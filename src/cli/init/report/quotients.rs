@@ -8,7 +8,7 @@ use sqlparser::ast::{BinaryOperator, DataType, ExactNumberInfo, Expr};
 use super::formula::{CENT_DIGITS, has_aggregate};
 use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::arguments_of;
-use super::syntax::{as_call, as_number, bare};
+use super::syntax::{as_call, as_column, as_number, bare};
 
 /// MySQL gives a quotient four more digits than its dividend has.
 const MYSQL_QUOTIENT_SCALE: f64 = 10_000.0;
@@ -77,12 +77,27 @@ impl<'a> RoundedQuotients<'a> {
                  differ, unless it is within round(…, 4)"
             ));
         }
+        if let Some(quotient) = self.selected_by_subquery(expr) {
+            return Some(format!(
+                "the database rounds {quotient} when its subquery gives it, and holdfast keeps 16 digits; write round(…, 4) around it"
+            ));
+        }
         let mut operands = stepped(expr).into_iter().filter(|_| !rounds_total_to_cents(expr));
         let quotient = operands.find_map(|operand| self.used_in(operand, MOST_ALIASES).computed_with)?;
         Some(format!(
             "{expr} may differ, since the database rounds {quotient} before it goes on; divide last, or round the \
              quotient yourself"
         ))
+    }
+
+    /// MySQL stores a subquery's values with the digits that their types have.
+    fn selected_by_subquery<'e>(&self, name: &'e Expr) -> Option<&'e Expr>
+    where
+        'a: 'e,
+    {
+        as_column(name).filter(|_| self.server != SourceKind::Postgres)?;
+        let used = self.used_in(name, MOST_ALIASES);
+        used.plain.or(used.computed_with)
     }
 
     /// MySQL's sum of quotients depends on how the server happens to group them.

@@ -381,9 +381,15 @@ fn a_column_keeps_its_type_though_a_subquery_reads_a_table_with_that_name() {
 }
 
 #[test]
-fn a_constant_or_a_zone_that_postgresql_reads_otherwise_is_refused() {
-    assert_has(&sales_where("paid_at::date < '2026-07-01 23:59:59'"), &["ignores the time of day"]);
-    assert_has(&sales_where("paid_at >= '2026-07-02T00:00:00Z'"), &["ignores the zone"]);
+fn a_constant_or_a_zone_that_the_database_reads_otherwise_is_translated_or_refused() {
+    assert_has(&sales_where("paid_at::date < '2026-07-01 23:59:59'"), &["< '2026-07-01'", "!error"]);
+    assert_has(&sales_where("paid_at >= '2026-07-02T00:00:00Z'"), &["ignore the zone"]);
+    assert_has(&sales_where("seen_at >= timestamp '2026-07-02 00:00:00+02'"), &["ignore the zone"]);
+    assert_has(&sales_where("paid_at >= timestamptz '2026-07-02 00:00:00+02'"), &["!ignore the zone"]);
+    assert!(
+        defined_for(SourceKind::Mysql, &sales_where("seen_at > '2026-07-02 00:00:00+02:00'"))
+            .contains("ignore the zone")
+    );
     assert_has(&sales_where("seen_at at time zone 'CET' > paid_at"), &["what 'CET' means"]);
     assert_has(&sales_where("seen_at >= '2026-07-02 00:00:00+02' and paid_at < '2026-07-02T10:00:00'"), &["!error"]);
 }
@@ -439,6 +445,17 @@ fn a_quotient_that_mysql_may_round_in_each_row_is_named() {
         text.contains("may round it in each row")
     };
     assert_eq!(["sum(cents / 3)", "sum(cents / 100)", "sum(cents) / 3"].map(is_named), [true, false, false]);
+}
+
+#[test]
+fn an_average_that_a_subquery_of_mysql_gives_is_named_unless_it_is_rounded() {
+    let is_named = |value: &str| {
+        let prices = format!("(select order_id, {value} price from items group by 1) p");
+        let sql =
+            format!("select seller_id, paid_at, total * price as total from orders join {prices} on order_id = id");
+        defined_for(SourceKind::Mysql, &sql).contains("when its subquery gives it")
+    };
+    assert_eq!(["avg(cents)", "sum(cents) / count(*)", "round(avg(cents), 4)"].map(is_named), [true, true, false]);
 }
 
 #[test]

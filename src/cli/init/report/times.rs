@@ -6,15 +6,19 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use holdfast_capture::source_settings::SourceKind;
-use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, visit_expressions};
+use sqlparser::ast::{
+    BinaryOperator, DataType, DateTimeField, Expr, TypedString, Value, ValueWithSpan, visit_expressions,
+    visit_expressions_mut,
+};
 
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared};
-use super::syntax::{as_column, as_number, as_text, as_value, bare, call};
+use super::syntax::{as_column, as_number, as_text, bare, call};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
+const DATE_LENGTH: usize = "2026-01-01".len();
 /// Functions of a time of day, or of the hours between two times.
 const BY_THE_CLOCK: [&str; 8] =
     ["hour", "time", "timestampdiff", "timestampadd", "timediff", "date_add", "date_sub", "convert_tz"];
@@ -48,26 +52,50 @@ fn check_zone(zone: &Expr) -> Result<(), String> {
     }
 }
 
-/// Of PostgreSQL, which gives a constant its partner's type, and drops what that type lacks.
-pub fn constant_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
+/// What follows the date in a constant.
+fn after_date(constant: &str) -> Option<&str> {
+    constant.get(DATE_LENGTH..).filter(|rest| rest.starts_with([' ', 'T']))
+}
+
+/// The time whose type its constants get, and those.
+fn typed_constants<'e>(expr: &'e Expr, scope: &ReportScope<'_>) -> Option<(&'e Expr, Vec<&'e ValueWithSpan>)> {
     let operands = match expr {
+        Expr::TypedString(typed) => {
+            return scope.kind(expr).filter(|kind| kind.is_time()).map(|_| (expr, vec![&typed.value]));
+        }
         Expr::Cast { expr: value, .. } => vec![expr, value],
         _ => [compared(expr), arguments_of(expr, &["coalesce", "greatest", "least"])].concat(),
     };
-    let is_time = |operand: &&&Expr| scope.kind(operand).is_some_and(ValueKind::is_time);
-    let time = operands.iter().filter(is_time).max_by_key(|time| scope.kind(time))?;
-    let is_date = scope.kind(time) == Some(ValueKind::Date);
-    let is_dropped = |rest: &str| match is_date {
-        true => !rest.trim().is_empty(),
-        false => {
-            scope.has_zone(time) != Some(true) && rest.chars().skip(1).any(|it| it.is_alphabetic() || "+-".contains(it))
+    let times = operands.iter().filter(|operand| scope.kind(operand).is_some_and(ValueKind::is_time));
+    let constant = |operand: &&'e Expr| if let Expr::Value(value) = bare(operand) { Some(value) } else { None };
+    Some((*times.max_by_key(|time| scope.kind(time))?, operands.iter().filter_map(constant).collect()))
+}
+
+/// PostgreSQL makes a date of a constant that meets one.
+pub fn cut_constants_to_dates(expr: &mut Expr, scope: &ReportScope<'_>) {
+    let constants = typed_constants(expr, scope).filter(|(time, _)| scope.kind(time) == Some(ValueKind::Date));
+    let places = Vec::from_iter(constants.into_iter().flat_map(|(_, all)| all).map(|constant| constant.span));
+    let _ = visit_expressions_mut(expr, |part| {
+        if let Expr::Value(constant) | Expr::TypedString(TypedString { value: constant, .. }) = part
+            && places.contains(&constant.span)
+            && let Value::SingleQuotedString(text) = &mut constant.value
+            && after_date(text).is_some()
+        {
+            text.truncate(DATE_LENGTH);
         }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+/// MariaDB ignores a constant's zone, and PostgreSQL does beside a time without one.
+pub fn zone_refusal(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind) -> Option<String> {
+    let (time, constants) = typed_constants(expr, scope)?;
+    let has_zone = |text: &String| {
+        after_date(text).is_some_and(|rest| rest[1..].contains(|it: char| it.is_alphabetic() || "+-".contains(it)))
     };
-    let constants =
-        operands.iter().filter(|operand| as_value(operand).is_some()).filter_map(|operand| as_text(operand));
-    let constant = constants.into_iter().find(|text| text.get("2026-01-01".len()..).is_some_and(is_dropped))?;
-    let part = if is_date { "time of day" } else { "zone" };
-    Some(format!("in {expr}, the database ignores the {part} of '{constant}', since {time} has none. Leave it out"))
+    let constant = constants.into_iter().filter_map(|constant| constant.value.clone().into_string()).find(has_zone)?;
+    (server != SourceKind::Postgres || scope.has_zone(time) != Some(true))
+        .then(|| format!("in {expr}, the database may ignore the zone of '{constant}'. Leave it out"))
 }
 
 /// Of PostgreSQL, which prints times and bools otherwise than holdfast does.

@@ -176,11 +176,11 @@ fn capture_task(base: TaskReport, report: Option<&(Epoch, CaptureReport)>) -> Ta
         _ => TaskState::Catching,
     };
     let detail = [&report.reason, &report.parked, &report.unreadable].into_iter().flatten().next();
-    let detail =
-        report.log_warning.iter().chain(detail).cloned().reduce(|first, next| format!("{first}. Also: {next}"));
     let readings = report.readings.iter().map(|(table, progress)| format!("reads {table}: {progress}"));
     let readings = readings.reduce(|first, next| format!("{first}; {next}"));
-    let detail = detail.or(readings).unwrap_or_else(|| report.state.to_owned());
+    let details = report.log_warning.iter().chain(detail).chain(&readings).cloned();
+    let detail =
+        details.reduce(|first, next| format!("{first}. Also: {next}")).unwrap_or_else(|| report.state.to_owned());
     let as_of_ms = Some(report.at_ms).filter(|at_ms| *at_ms > 0);
     TaskReport {
         epoch: *epoch,

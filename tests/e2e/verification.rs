@@ -66,8 +66,24 @@ fn a_difference_is_found_unasked_raises_an_incident_and_answers_say_when_the_tab
 }
 
 #[test]
-fn a_migration_does_not_wait_for_a_slow_verification() {
+fn a_slow_verification_goes_on_beside_a_migration() {
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "verify_rate = 200", |it| it) else { return };
+    let sent = || shop.database.sql("show global status like 'handler_read_next'");
+    let before = sent();
+    shop.server.client.send(reqwest::Method::POST, "/api/v1/sources/db/verify", &[], "");
+    eventually("it reads the table", LONG, || sent() != before);
+    shop.database.sql("set lock_wait_timeout = 30; alter table shop.orders add column note text");
+    let table = || shop.get("/api/v1/sources")["sources"][0]["tables"][0].clone();
+    eventually("it has ended", LONG, || table()["activity"] == "following");
+    let found = &table()["verification"];
+    assert!(found["error"].is_null() && found["missing"] == 0 && found["surplus"] == 0, "{found}");
+}
+
+#[test]
+fn a_migration_does_not_wait_for_the_slow_verification_of_a_table_without_a_key() {
     let Some(shop) = CapturedShop::start(Kind::MariaDb, "verify_rate = 1\nbatch_rows = 100", |it| it) else { return };
+    shop.database.sql("alter table shop.orders drop primary key; delete from shop.orders limit 1");
+    shop.assert_equal();
     shop.server.client.send(reqwest::Method::POST, "/api/v1/sources/db/verify", &[], "");
     // Its transaction holds the table's lock once nobody else can have it.
     let lock = "set lock_wait_timeout = 0; lock tables shop.orders write";

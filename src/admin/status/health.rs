@@ -236,6 +236,9 @@ impl Found<'_> {
                 TaskState::Failing => {
                     format!("It continues by itself once the cause is gone. The log of {node} says more.")
                 }
+                TaskState::Catching if kind == TaskKind::Capture => {
+                    "It goes on by itself. A table's answers are not exact until it is read.".to_owned()
+                }
                 TaskState::Catching => "It reads what it missed; answers get older meanwhile.".to_owned(),
                 TaskState::Fenced => {
                     "A newer owner has taken over. If this continues, another cluster may use the same services."

@@ -58,7 +58,10 @@ pub trait ChunkConsumer: Send {
         Box::pin(async { Ok(()) })
     }
 
-    /// The database has sent so many rows in this time, and has about `estimated_rows`.
+    /// A chunk has failed more than once, and is tried again.
+    fn note_failure(&mut self, _reason: String) {}
+
+    /// The database has worked so long for the last rows.
     fn note_chunk(&mut self, _took: Duration, _estimated_rows: Option<u64>) {}
 }
 
@@ -213,6 +216,9 @@ impl<'a> ChunkedSnapshot<'a> {
                     if self.is_between_chunks && failures < MOST_FAILURES =>
                 {
                     info!(table = &*self.table.captured.table.name, reason, "a chunk is read again");
+                    if failures > 0 {
+                        self.consumer.note_failure(reason);
+                    }
                     failures += 1;
                     self.pace.on_failure();
                     self.idle(sleep(self.table.parts.settings.retry().delay(failures).duration())).await?;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_model::applied::NewPart;
+use holdfast_model::applied::{NewPart, Progress};
 use holdfast_model::position::{Position, Span};
 use holdfast_model::suspicion::SuspicionCause;
 use holdfast_rpc::counted_table::CountedTable;
@@ -123,9 +123,13 @@ impl TableReader {
                 }
             };
             warn!(source = parts.source.name, table, reason, "the table could not be read, retrying");
-            parts.known.change(table, |table| table.reading_failure = Some(reason));
+            self.note_failure(reason);
             sleep(parts.settings.retry().delay(failures).duration()).await;
         }
+    }
+
+    fn note_failure(&self, reason: String) {
+        self.of.parts.known.change(self.name(), |table| table.reading_failure = Some(reason));
     }
 
     /// That one parks the table, or begins from scratch.
@@ -259,7 +263,7 @@ impl TableReader {
         let start = self.chunked().start(log_from).await?;
         let (id, position, mq_from) = (stream.id().clone(), start.taken_back_to, &start.mq_from[..]);
         let is_whole = |found: &CountedTable| {
-            let has_all = |(source, progress): &(_, holdfast_model::applied::Progress)| match *source == *stream.id() {
+            let has_all = |(source, progress): &(_, Progress)| match *source == *stream.id() {
                 true => {
                     progress.admit(Span::new(OPENING_SPAN.from, sealed.to)) == NewPart::None
                         && progress.gaps().all(|gap| gap.to <= READING_END)
@@ -321,6 +325,10 @@ impl ChunkConsumer for PublishedChunks<'_> {
         })
     }
 
+    fn note_failure(&mut self, reason: String) {
+        self.meter.reader.note_failure(reason);
+    }
+
     fn note_chunk(&mut self, took: Duration, estimated_rows: Option<u64>) {
         self.meter.note_chunk(took, estimated_rows);
     }
@@ -335,6 +343,10 @@ impl ChunkConsumer for ComparedChunks<'_> {
     fn take(&mut self, mut rows: ChunkRows) -> Work<'_, ()> {
         self.meter.add(&mut rows);
         Box::pin(self.comparison.add(ComparedSide::Database, rows.rows))
+    }
+
+    fn note_failure(&mut self, reason: String) {
+        self.meter.reader.note_failure(reason);
     }
 
     fn note_chunk(&mut self, took: Duration, estimated_rows: Option<u64>) {

@@ -31,8 +31,10 @@ use crate::rows::captured_table::CapturedTable;
 use crate::rows::column_conversion::DeclaredColumn;
 use crate::rows::table_names::TableName;
 
+/// Of a statement for our locks. A chunk has usually ended by then, and its own lock timeout ends a deadlock.
+const LONGEST_WAIT: Duration = Duration::from_millis(700);
 const WRITER_POLL: Duration = Duration::from_millis(100);
-/// The planner knows nothing of `tableoid`, and would sort the table. It would also spend its other processors on it.
+/// The planner misjudges the filter on `tableoid`, and would sort the whole table instead of using its primary key.
 const BEGIN: &str = "\
     begin read only isolation level repeatable read; \
     set local lock_timeout = '500ms'; set local enable_sort = off; set local jit = off; set local max_parallel_workers_per_gather = 0; \
@@ -84,7 +86,7 @@ impl PostgresChunks {
         if other.facts.run != run {
             return Err(WorkError::other_server());
         }
-        let guard = JoinSet::from_iter([give_way(other.connection, pid)]);
+        let guard = JoinSet::from_iter([give_way(other.connection, pid, LONGEST_WAIT)]);
         Ok(Self { source, connection, run, captured, guard, open: None })
     }
 

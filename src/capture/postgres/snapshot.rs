@@ -6,6 +6,7 @@
 //! Invariant: rows and fingerprints are of one LSN.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 
@@ -24,6 +25,9 @@ use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::{LastRead, TableFingerprints, WalResume};
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
+
+/// Of a statement for our locks. The snapshot has to end well before the server looks for deadlocks.
+const LONGEST_WAIT: Duration = Duration::from_millis(300);
 
 pub struct PostgresSnapshot {
     source: PostgresSource,
@@ -74,7 +78,7 @@ impl PostgresSnapshot {
 
     /// `other`: a second connection to the server.
     pub async fn lock(&mut self, other: PostgresConnection) -> Result<(), WorkError> {
-        self.guard.spawn(give_way(other, self.facts.pid));
+        self.guard.spawn(give_way(other, self.facts.pid, LONGEST_WAIT));
         // If we gave up first, the server would go on waiting, with the locks that it has.
         let mut sql = format!("set statement_timeout = {};", self.source.settings.answer.0 / 2);
         sql.extend(self.trees.iter().flatten().map(|tree| select(&self.catalog, tree) + " limit 0;"));

@@ -20,13 +20,14 @@ const PROBE_EVERY: Duration = Duration::from_millis(200);
 /// A scan of dead rows sends nothing. That the server is alive is known from the guard.
 const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
-/// Ends the process once a statement has waited for it for a moment: sooner than the server looks for deadlocks.
+/// Ends the process once a statement has waited so long for it.
 /// `create index concurrently` on any table waits for all older transactions, by their virtual ids.
-pub async fn give_way(mut connection: PostgresConnection, pid: u32) -> WorkError {
+pub async fn give_way(mut connection: PostgresConnection, pid: u32, longest_wait: Duration) -> WorkError {
+    let wait_ms = longest_wait.as_millis();
     let query = format!(
         "select coalesce(relation::regclass::text, 'older transactions'), pg_terminate_backend({pid}) from pg_locks \
           where case when not granted and locktype in ('relation', 'virtualxid') \
-                      and waitstart < clock_timestamp() - interval '700 ms' \
+                      and waitstart < clock_timestamp() - interval '{wait_ms} ms' \
                      then {pid} = any (pg_blocking_pids(pid)) end limit 1"
     );
     loop {

@@ -46,14 +46,14 @@ const MOST_FAILURES: u32 = 8;
 const UNKNOWN_KEY: &str = "a row whose key cannot be read has changed meanwhile";
 
 pub trait ChunkConsumer: Send {
-    /// Of one chunk.
+    /// The most rows that it wants in one chunk.
     fn most_rows(&self) -> u64 {
         u64::MAX
     }
 
     fn take(&mut self, rows: ChunkRows) -> Work<'_, ()>;
 
-    /// It has been given all that this says, and no more.
+    /// Called between chunks. A later attempt can resume from this progress.
     fn save(&mut self, _progress: ChunkProgress) -> Work<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -151,8 +151,8 @@ enum ChunkOutcome {
 }
 
 impl<'a> ChunkedSnapshot<'a> {
-    /// Takes back what the stream `id` has published since this progress: the log's changes of unread rows, and all within `cut_off`.
-    /// `tap`: its floor is where the progress has the log.
+    /// Reads the stream `id` back from mq. Takes back the log's changes of unread rows since this progress, and all rows in `cut_off`,
+    /// which interrupted attempts have published. `tap` must have been opened at `progress.taken_back_to`.
     pub async fn resume(
         table: ChunkedTable<'a>,
         consumer: &'a mut dyn ChunkConsumer,

@@ -132,7 +132,7 @@ impl TableReader {
         self.of.parts.known.change(self.name(), |table| table.reading_failure = Some(reason));
     }
 
-    /// That one parks the table, or begins from scratch.
+    /// Is retrying of no use? A new reading parks a table that cannot be read, and begins from scratch if its counted rows are unavailable.
     async fn needs_new_reading(&self, error: &WorkError) -> bool {
         let ReadingSource { parts, source, .. } = &self.of;
         parts.known.get(self.name()).lacks_counted_rows
@@ -140,17 +140,16 @@ impl TableReader {
     }
 
     async fn attempt(&self, pending: &mut PendingReading, rest: Duration) -> Result<(), SnapshotFailure> {
-        let mut settled_at = Position::ZERO;
         match pending.stage.clone() {
             PendingStage::Publishing(progress) => self.publish_all(pending, progress, rest).await?,
             PendingStage::Comparing { replaced, log_from } => {
                 sleep(rest).await;
-                settled_at = self.publish_difference(pending, replaced, log_from).await?;
+                self.publish_difference(pending, replaced, log_from).await?;
             }
             PendingStage::Closing => {}
         }
         pending.stage = PendingStage::Closing;
-        self.save(pending, settled_at).await?;
+        self.save(pending, Position::ZERO).await?;
         let mut stream = self.stream(READING_END);
         stream.cover(Span::new(pending.published_to, READING_END), 0).await;
         stream.cover(CLOSING_SPAN, 0).await;
@@ -214,13 +213,12 @@ impl TableReader {
         Ok(())
     }
 
-    /// Gives the position up to which the log must not be read again afterwards.
     async fn publish_difference(
         &self,
         pending: &mut PendingReading,
         replaced: TableGeneration,
         log_from: Position,
-    ) -> Result<Position, SnapshotFailure> {
+    ) -> Result<(), SnapshotFailure> {
         let (parts, table) = (&self.of.parts, self.name());
         let _turn = parts.beside.reading_turns.acquire().await;
         let (mut stream, sealed) = self.begin_attempt(pending).await?;
@@ -239,11 +237,14 @@ impl TableReader {
         let labels =
             ChunkedSnapshot::resume(self.chunked(), &mut compared, tap, stream.id(), start, None).await?.read().await?;
         parts.known.change(table, |table| table.confirm_labels(labels));
+        if self.captured.table.history.archives() {
+            // Otherwise a replay after a crash could bring an old insert again, which would replace a second archived row.
+            self.save(pending, position).await?;
+        }
         stream.publish_difference(&comparison).await?;
         pending.published_to = stream.settle().await;
         parts.known.suspicions(table, |it| it.inserts.settle_by_reading());
-        // An old insert that comes again would replace a second archived row.
-        Ok(if self.captured.table.history.archives() { position } else { Position::ZERO })
+        Ok(())
     }
 
     /// Seals the earlier streams, and begins a comparison with what is counted at the position that it gives.

@@ -26,7 +26,8 @@ pub struct LaterChanges {
 impl LaterChanges {
     /// Those in these spans, which are in order.
     pub fn within(source: SourceId, spans: &[Span]) -> Self {
-        let (mut done, mut from) = (Progress::default(), Position::ZERO);
+        let mut done = Progress::default();
+        let mut from = Position::ZERO;
         for span in spans.iter().filter(|span| !span.is_empty()) {
             done.add(Span::new(from, span.from), 0);
             from = span.to;

@@ -79,12 +79,14 @@ impl MysqlChunks {
     async fn read_chunk(&mut self, range: &ChunkRange, sink: &mut dyn SnapshotSink) -> Result<LogPlace, WorkError> {
         let ServerSession { source, mut conn, facts } = self.session.take().ok_or_else(WorkError::silence)?;
         let Self { captured, begun, confirmed, .. } = self;
-        let (begun, client) = (begun.as_ref().expect("a chunk is begun before it is read"), &source.client);
+        let begun = begun.as_ref().expect("a chunk is begun before it is read");
+        let client = &source.client;
         client.ask(conn.query_drop("set character_set_results = binary")).await?;
         let mut reader = PoliteReader::new(client, conn, &begun.names());
         let read = async move |conn: &mut _| {
             for table in begun.found(0) {
-                let (mapping, since) = (table.mapping(captured)?, instant());
+                let mapping = table.mapping(captured)?;
+                let since = instant();
                 let rows = rows_of(table, &mapping, range);
                 let sent = read_rows(client, conn, &table.name, &mapping, &rows, sink, confirmed).await?;
                 // A result that was cut short would look like the table's end.

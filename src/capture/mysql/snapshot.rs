@@ -142,11 +142,13 @@ impl SourceSnapshot for MysqlSnapshot {
     }
 
     fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, must_count: bool) -> Work<'a, ()> {
-        let (client, (captured, found)) = (&self.source.client, &self.begun.tables[table]);
+        let client = &self.source.client;
+        let (captured, found) = &self.begun.tables[table];
         let confirmed = &mut self.confirmed[table];
         Box::pin(self.reader.read(async move |conn| {
             for table in found {
-                let (begun, all) = (instant(), qualified(&table.name));
+                let begun = instant();
+                let all = qualified(&table.name);
                 let rows =
                     read_rows(client, conn, &table.name, &table.mapping(captured)?, &all, sink, confirmed).await?;
                 if must_count {

@@ -155,7 +155,8 @@ impl<'a> EarlierStreams<'a> {
         replaced: TableGeneration,
         begun: &'a Checkpoint,
     ) -> Self {
-        let (name, before) = (&parts.source.name, Generations::from([(captured.table.name.to_string(), replaced)]));
+        let name = &parts.source.name;
+        let before = Generations::from([(captured.table.name.to_string(), replaced)]);
         let current = source_id(name, captured, &begun.generations, begun.incarnation);
         let previous = [source_id, correction_id].map(|id| id(name, captured, &before, begun.incarnation));
         let previous = if previous[0] == current { Vec::new() } else { previous.into() };
@@ -180,7 +181,9 @@ impl<'a> EarlierStreams<'a> {
 
     /// mq has the opening of the present stream.
     pub async fn seal(&self, counted: &CountedSide) -> Result<(), WorkError> {
-        let (parts, table, stream) = (self.parts, &self.captured.table, self.parts.stream(self.captured));
+        let parts = self.parts;
+        let table = &self.captured.table;
+        let stream = self.parts.stream(self.captured);
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
         for partition in partitions(parts) {
             let found = counted.once((table, partition), COUNTING_WAIT, |found| self.has_opening(found)).await?;
@@ -226,9 +229,11 @@ pub async fn counted_rows(
     replaced: TableGeneration,
     begun: &Checkpoint,
 ) -> Result<TableComparison, WorkError> {
-    let (table, earlier) = (&captured.table, EarlierStreams::new(parts, captured, replaced, begun));
+    let table = &captured.table;
+    let earlier = EarlierStreams::new(parts, captured, replaced, begun);
     earlier.seal(counted).await?;
-    let (from, comparison) = (first_compared_day(parts, counted, captured).await?, counted.comparison(table)?);
+    let from = first_compared_day(parts, counted, captured).await?;
+    let comparison = counted.comparison(table)?;
     for partition in partitions(parts) {
         counted.once((table, partition), COUNTING_WAIT, |found| earlier.are_sealed(found)).await?;
         if !earlier.are_sealed(&counted.add_rows(&comparison, (table, partition), from).await?) {
@@ -249,7 +254,8 @@ pub fn do_without_counted_rows(
     if captured.keeps_other_rows() || matches!(error, WorkError::DiskFailed(_)) {
         return Err(error);
     }
-    let (source, reason) = (&parts.source.name, error.to_text());
+    let source = &parts.source.name;
+    let reason = error.to_text();
     warn!(source, reason, "the table is counted from scratch, since its rows cannot be compared");
     parts.known.change(&captured.table.name, |table| table.lacks_counted_rows = true);
     Ok(())

@@ -161,7 +161,8 @@ impl<'a> ChunkedSnapshot<'a> {
         progress: ChunkProgress,
         cut_off: Option<Span>,
     ) -> Result<Self, SnapshotFailure> {
-        let (parts, start) = (table.parts, started(&tap).await?);
+        let parts = table.parts;
+        let start = started(&tap).await?;
         let spans = Vec::from_iter(cut_off.into_iter().chain([changes_between(progress.taken_back_to, start)]));
         let unread = UnreadRows { from: progress.next.as_ref(), chunk: None };
         for (partition, offset) in partitions(parts).zip(&progress.mq_from) {
@@ -209,7 +210,8 @@ impl<'a> ChunkedSnapshot<'a> {
     /// Reads the further chunks. Gives the labels with a question mark that their rows had.
     pub async fn read(mut self) -> Result<BTreeSet<ShownLabel>, SnapshotFailure> {
         self.idle_until_followed(without_time(self.taken_back_to)).await?;
-        let (mut labels, mut failures) = (BTreeSet::new(), 0);
+        let mut labels = BTreeSet::new();
+        let mut failures = 0;
         loop {
             match self.read_on_one_connection(&mut labels, &mut failures).await {
                 Err(SnapshotFailure::Work(WorkError::Failed(reason)))

@@ -43,7 +43,8 @@ impl CountedAt<'_> {
         partition: PartitionId,
         is_whole: impl Fn(&CountedTable) -> bool,
     ) -> Result<Option<CountedTable>, SnapshotFailure> {
-        let (counted, table) = (self.counted, &*self.captured.table);
+        let counted = self.counted;
+        let table = &*self.captured.table;
         let top = |found: &CountedTable| progress(found, &self.id).map_or(Position::ZERO, Progress::top);
         let has_reached = |found: &CountedTable| (without_time(self.position)..Position::LAST).contains(&top(found));
         let is_ready = |found: &CountedTable| has_reached(found) && is_whole(found);

@@ -100,7 +100,8 @@ impl KnownTable {
     /// Puts it in force.
     pub fn end_reading(&mut self, pending: &PendingReading, captured_from: Option<Day>) {
         let reading = self.reading.take().unwrap_or_default();
-        let (rules, agreed_ms) = (Some(pending.rules), Some(pending.began_ms));
+        let rules = Some(pending.rules);
+        let agreed_ms = Some(pending.began_ms);
         self.reading = Some(TableReading { rules, pending: None, was_read: true, captured_from, agreed_ms, ..reading });
         (self.progress, self.reading_failure) = (None, None);
     }

@@ -110,7 +110,8 @@ impl TableReader {
     }
 
     async fn run(self, mut pending: PendingReading) {
-        let (parts, table) = (&self.of.parts, self.name());
+        let parts = &self.of.parts;
+        let table = self.name();
         let mut rest = Duration::from_millis(
             u64::try_from(parts.known.get(table).reads_after_ms - parts.clock.now_ms()).unwrap_or(0),
         );
@@ -170,7 +171,8 @@ impl TableReader {
 
     /// Waits until a checkpoint from this position on has it.
     async fn save(&self, pending: &PendingReading, from: Position) -> Result<(), WorkError> {
-        let (beside, begun) = (&self.of.parts.beside, timer_instant());
+        let beside = &self.of.parts.beside;
+        let begun = timer_instant();
         while begun.elapsed() < COUNTING_WAIT {
             match beside.saved_with(self.name(), pending) {
                 Some(position) if position >= without_time(from) => return Ok(()),
@@ -200,9 +202,11 @@ impl TableReader {
         progress: ChunkProgress,
         rest: Duration,
     ) -> Result<(), SnapshotFailure> {
-        let (parts, tap) = (&self.of.parts, self.chunked().tap(progress.taken_back_to));
+        let parts = &self.of.parts;
+        let tap = self.chunked().tap(progress.taken_back_to);
         let (stream, cut_off) = self.begin_attempt(pending).await?;
-        let (id, cut_off) = (stream.id().clone(), (pending.attempt > 1).then_some(cut_off));
+        let id = stream.id().clone();
+        let cut_off = (pending.attempt > 1).then_some(cut_off);
         let mut published = PublishedChunks { meter: self.meter(progress.rows), stream, pending };
         let mut snapshot = ChunkedSnapshot::resume(self.chunked(), &mut published, tap, &id, progress, cut_off).await?;
         snapshot.idle(sleep(rest)).await?;
@@ -219,7 +223,8 @@ impl TableReader {
         replaced: TableGeneration,
         log_from: Position,
     ) -> Result<(), SnapshotFailure> {
-        let (parts, table) = (&self.of.parts, self.name());
+        let parts = &self.of.parts;
+        let table = self.name();
         let _turn = parts.beside.reading_turns.acquire().await;
         let (mut stream, sealed) = self.begin_attempt(pending).await?;
         if pending.attempt > 1 {
@@ -232,7 +237,8 @@ impl TableReader {
             }
             counted => counted?,
         };
-        let (position, tap) = (start.taken_back_to, self.chunked().tap(start.taken_back_to));
+        let position = start.taken_back_to;
+        let tap = self.chunked().tap(start.taken_back_to);
         let mut compared = ComparedChunks { meter: self.meter(0), comparison: &comparison };
         let labels =
             ChunkedSnapshot::resume(self.chunked(), &mut compared, tap, stream.id(), start, None).await?.read().await?;
@@ -255,14 +261,17 @@ impl TableReader {
         sealed: Span,
         log_from: Position,
     ) -> Result<(TableComparison, ChunkProgress), SnapshotFailure> {
-        let (ReadingSource { parts, followed, .. }, captured) = (&self.of, &self.captured);
+        let ReadingSource { parts, followed, .. } = &self.of;
+        let captured = &self.captured;
         let counted = parts.counted.as_ref().ok_or_else(|| WorkError::Failed("no partition can be reached".into()))?;
         let earlier = EarlierStreams::new(parts, captured, replaced, followed);
         earlier.seal(counted).await?;
         let first_day = by_difference_service::first_compared_day(parts, counted, captured).await?;
         parts.known.suspicions(self.name(), |it| it.inserts.begin_comparison());
         let start = self.chunked().start(log_from).await?;
-        let (id, position, mq_from) = (stream.id().clone(), start.taken_back_to, &start.mq_from[..]);
+        let id = stream.id().clone();
+        let position = start.taken_back_to;
+        let mq_from = &start.mq_from[..];
         let is_whole = |found: &CountedTable| {
             let has_all = |(source, progress): &(_, Progress)| match *source == *stream.id() {
                 true => {
@@ -273,10 +282,8 @@ impl TableReader {
             };
             earlier.are_sealed(found) && found.sources.iter().all(has_all)
         };
-        let (at, comparison) = (
-            CountedAt { parts, counted, captured, id, position, mq_from, first_day },
-            counted.comparison(&captured.table)?,
-        );
+        let at = CountedAt { parts, counted, captured, id, position, mq_from, first_day };
+        let comparison = counted.comparison(&captured.table)?;
         for partition in partitions(parts) {
             if at.add(&comparison, partition, is_whole).await?.is_none() {
                 return Err(SnapshotFailure::LostProgress("some of its changes were never counted".into()));
@@ -294,7 +301,8 @@ impl ProgressMeter<'_> {
 
     fn note_chunk(&mut self, took: Duration, estimated_rows: Option<u64>) {
         self.worked += took;
-        let (parts, rest) = (&self.reader.of.parts, (self.worked * REST_FACTOR).min(LONGEST_REST));
+        let parts = &self.reader.of.parts;
+        let rest = (self.worked * REST_FACTOR).min(LONGEST_REST);
         let progress =
             ReadingProgress::new(self.rows, estimated_rows, self.rows - self.first_rows, self.begun.elapsed());
         parts.known.change(self.reader.name(), |table| {

@@ -91,13 +91,16 @@ impl ReadingStream {
 
     /// Removals come last, as far as a batch for each partition holds them: a row that has moved to another partition is never missing.
     pub async fn publish_difference(&mut self, comparison: &TableComparison) -> Result<(), WorkError> {
-        let (parts, table) = (self.parts.clone(), self.captured.table.clone());
+        let parts = self.parts.clone();
+        let table = self.captured.table.clone();
         let inserts = parts.known.suspicions(&table.name, |it| it.inserts.clone());
         let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserts).await?;
-        let (mut held, mut published) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut published = Vec::new();
         for partition in partitions(&parts) {
             let mut difference = comparison.difference(partition, &archived).await?;
-            let (mut removals, before) = (Vec::new(), self.last);
+            let mut removals = Vec::new();
+            let before = self.last;
             while let Some(all) = difference.next_part().await? {
                 let (others, more) = difference::split_removals(&table, &all)?;
                 removals.push(more);

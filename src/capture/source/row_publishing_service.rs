@@ -52,7 +52,8 @@ impl RowPublishing {
             }
         };
         'choice: loop {
-            let (mut begun, mut tables) = (before.clone(), Vec::new());
+            let mut begun = before.clone();
+            let mut tables = Vec::new();
             for captured in captured {
                 let name = &*captured.table.name;
                 let counted = parts.counted.as_ref().filter(|_| !parts.known.get(name).lacks_counted_rows);

@@ -282,7 +282,8 @@ async fn read_tables(
     let watermark =
         || if purpose == SnapshotPurpose::Definitions { followed_ms } else { watermark_ms(parts, &*session) };
     let mut reading = RowPublishing::begin(worker, before, captured, watermark()).await?;
-    let (begun_ms, at_ms) = (parts.clock.now_ms(), watermark());
+    let begun_ms = parts.clock.now_ms();
+    let at_ms = watermark();
     let mut snapshot = session.snapshot(wanted.clone(), purpose).await?;
     let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
     let mut consumer = PublishedSnapshot { publishing: &mut reading, worker, indexes };

@@ -70,8 +70,8 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
         verification,
         ..
     } = parts.known.get(&captured.table.name);
-    let (reading, reason) =
-        (reading.unwrap_or_default(), trouble.or(reading_failure).or_else(|| report.reason.clone()));
+    let reading = reading.unwrap_or_default();
+    let reason = trouble.or(reading_failure).or_else(|| report.reason.clone());
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
         () if wants_reading.is_some() => TableActivity::Waiting,

@@ -262,8 +262,8 @@ impl TableWatcher {
         if !self.add_counted(captured, &start, sides).await? {
             return Ok(false);
         }
-        let (tap, mut consumer) =
-            (table.tap(start.taken_back_to), VerifiedSnapshot::new(&sides.comparison, &parts.settings, rows));
+        let tap = table.tap(start.taken_back_to);
+        let mut consumer = VerifiedSnapshot::new(&sides.comparison, &parts.settings, rows);
         let labels =
             ChunkedSnapshot::resume(table, &mut consumer, tap, &self.id(captured), start, None).await?.read().await?;
         parts.known.change(&captured.table.name, |table| table.confirm_labels(labels));

@@ -25,8 +25,13 @@ fn load(sandbox: &Sandbox, now_ms: i64, status: &str, orders: impl Iterator<Item
         format!("order_id,merchant_id,status,amount,paid_at\n{}", String::from_iter(orders.map(line))),
     )
     .unwrap();
-    let done = sandbox.run(&["ingest", "orders", file.to_str().unwrap()]);
-    assert!(done.status.success(), "{done:?}");
+    // On a busy machine the command gives up its wait, and says so. Run again, it counts no row twice, and waits again.
+    let is_counted = |_| {
+        let done = sandbox.run(&["ingest", "orders", file.to_str().unwrap()]);
+        assert!(done.status.success(), "{done:?}");
+        !String::from_utf8_lossy(&done.stderr).contains("answers do not have them after")
+    };
+    assert!((0..4).any(is_counted), "the rows are not counted");
 }
 
 #[test]

@@ -54,17 +54,28 @@ fn i14_a_node_with_its_own_kafka_redis_or_bucket_folder_exits_without_having_joi
         node.start();
         node
     };
-    let mut alias = start("alias", "redis://127.0.0.1", "redis://localhost");
     let strangers = [
-        ("mq", start("stranger-kafka", &platform.kafka.url(), &kafka.url())),
-        ("kv", start("stranger-redis", &platform.kv.url(), &redis.url())),
-        ("cold", start("stranger-folder", "s3://holdfast/shop", "s3://holdfast/other")),
+        ("mq", platform.kafka.url(), kafka.url()),
+        ("kv", platform.kv.url(), redis.url()),
+        ("cold", "s3://holdfast/shop".to_owned(), "s3://holdfast/other".to_owned()),
     ];
-    for (tier, mut node) in strangers {
-        assert!(!node.wait(TIME_LIMIT).success());
-        assert!(node.log().contains(&format!("[tiers.{tier}] names other data")), "{}", node.log());
+    // A node whose service is too slow at its start joins without it, and exits later. That shows nothing, so another one tries.
+    let mut refused = Vec::new();
+    for (tier, from, to) in strangers {
+        let has_checked = |name: &String| {
+            let mut node = start(name, &from, &to);
+            assert!(!node.wait(TIME_LIMIT).success());
+            assert!(node.log().contains(&format!("[tiers.{tier}] names other data")), "{}", node.log());
+            !node.log().contains(&format!("starting without it and retrying tier=\"{tier}\""))
+        };
+        let mut names = (0..5).map(|attempt| format!("stranger-{tier}-{attempt}"));
+        refused.push(names.find(has_checked).expect("the service answers in time once"));
     }
-    let nodes = platform.wait("a view", |platform| platform.get("query-0", "/api/v1/cluster"))["nodes"].to_string();
-    assert!(nodes.contains("alias") && alias.ended().is_none(), "another address of the same server is right");
-    assert!(!nodes.contains("stranger"), "{nodes}");
+    let mut alias = start("alias", "redis://127.0.0.1", "redis://localhost");
+    let nodes = platform.wait("another address of the same server is right", |platform| {
+        let nodes = platform.get("query-0", "/api/v1/cluster")?["nodes"].to_string();
+        if nodes.contains("alias") { Ok(nodes) } else { Err(nodes) }
+    });
+    assert!(alias.ended().is_none(), "{}", alias.log());
+    assert!(!refused.iter().any(|name| nodes.contains(name)), "{nodes}");
 }

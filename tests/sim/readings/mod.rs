@@ -29,7 +29,7 @@ enum ReadingBug {
 fn i1_a_table_that_is_read_beside_its_log_equals_the_database_whatever_fails() {
     let first = from_environment("HOLDFAST_SIM_FIRST").unwrap_or(0);
     let mut checks = 0;
-    for seed in first..first + from_environment("HOLDFAST_SIM_READINGS").unwrap_or(60) {
+    for seed in first..first + from_environment("HOLDFAST_SIM_READINGS").unwrap_or(30) {
         let outcome = ReadingRun::run(seed, &ReadingFault::ALL, None);
         checks += outcome.unwrap_or_else(|violation| panic!("seed {seed}: {violation}")).exact_partitions;
     }

@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use super::polite_reader::PoliteReader;
 use super::session::ServerSession;
-use super::snapshot::{BegunSnapshot, check_count, read_rows};
+use super::snapshot::{BegunSnapshot, SnapshotUse, check_count, read_rows};
 use super::tables::{FoundTable, qualified, quoted};
 use crate::binlog::column_mapping::ColumnMapping;
 use crate::binlog::source_tables::DefinedTable;
@@ -61,7 +61,8 @@ impl MysqlChunks {
 
     async fn begin_chunk(&mut self) -> Result<ChunkStart, WorkError> {
         let session = self.session.as_mut().ok_or_else(WorkError::silence)?;
-        let begun = self.begun.insert(BegunSnapshot::new(session, vec![self.captured.clone()]).await?);
+        let begun =
+            self.begun.insert(BegunSnapshot::new(session, vec![self.captured.clone()], SnapshotUse::Rows).await?);
         let mut start =
             ChunkStart { seen: SeenCommits::Before(begun.place()), order: Vec::new(), estimated_rows: None };
         if let [table] = begun.found(0) {

@@ -35,6 +35,7 @@ use crate::rows::table_names::TableName;
 pub struct BegunSnapshot {
     start: SnapshotStart,
     tables: Vec<(CapturedTable, Vec<FoundTable>)>,
+    used_for: SnapshotUse,
 }
 
 pub struct MysqlSnapshot {
@@ -46,18 +47,36 @@ pub struct MysqlSnapshot {
     confirmed: Vec<BTreeSet<ShownLabel>>,
 }
 
-async fn check_unchanged(
-    session: &mut ServerSession,
-    (captured, found): &(CapturedTable, Vec<FoundTable>),
-) -> Result<(), WorkError> {
-    match session.tables_of(captured, false).await? == *found {
-        true => Ok(()),
-        false => Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into())),
+/// What a snapshot is for decides which migrations it can overlook.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotUse {
+    /// The log may be decoded with them, which needs the place of each column.
+    RowsAndDefinitions,
+    Rows,
+}
+
+impl SnapshotUse {
+    /// Are the tables still as they were found? Fails if they differ in a way that matters.
+    async fn is_unchanged(
+        self,
+        session: &mut ServerSession,
+        (captured, found): &(CapturedTable, Vec<FoundTable>),
+    ) -> Result<bool, WorkError> {
+        let now = session.tables_of(captured, false).await?;
+        let is_alike = |(now, found): (&FoundTable, &FoundTable)| now.is_selected_like(found, captured);
+        if now == *found || self == Self::Rows && now.len() == found.len() && now.iter().zip(found).all(is_alike) {
+            return Ok(now == *found);
+        }
+        Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into()))
     }
 }
 
 impl BegunSnapshot {
-    pub async fn new(session: &mut ServerSession, captured: Vec<CapturedTable>) -> Result<Self, WorkError> {
+    pub async fn new(
+        session: &mut ServerSession,
+        captured: Vec<CapturedTable>,
+        used_for: SnapshotUse,
+    ) -> Result<Self, WorkError> {
         let (mut tables, mut locked) = (Vec::new(), BTreeSet::new());
         for captured in captured {
             let found = session.tables_of(&captured, false).await?;
@@ -71,9 +90,9 @@ impl BegunSnapshot {
         let start =
             snapshot_start::begin(&source.client, conn, facts, &Vec::from_iter(locked), &source.settings).await?;
         for table in &tables {
-            check_unchanged(session, table).await?;
+            used_for.is_unchanged(session, table).await?;
         }
-        Ok(Self { start, tables })
+        Ok(Self { start, tables, used_for })
     }
 
     pub fn place(&self) -> LogPlace {
@@ -100,9 +119,9 @@ impl BegunSnapshot {
         let followed: Vec<_> = followed.iter().filter(|it| it.since <= position).cloned().collect();
         let own = tables::defined(captured, found, position)?;
         let other = other_definition(&captured.table, [&own, &followed], facts.name_case()).cloned();
-        if other.is_some() {
-            // The follower is further, and may know of a later migration.
-            check_unchanged(&mut source.session().await?, &self.tables[table]).await?;
+        // The follower is further, and may know of a later migration.
+        if other.is_some() && !self.used_for.is_unchanged(&mut source.session().await?, &self.tables[table]).await? {
+            return Ok(None);
         }
         Ok(other)
     }
@@ -115,7 +134,7 @@ impl MysqlSnapshot {
         yields: bool,
     ) -> Result<Self, WorkError> {
         let confirmed = vec![BTreeSet::new(); captured.len()];
-        let begun = BegunSnapshot::new(&mut session, captured).await?;
+        let begun = BegunSnapshot::new(&mut session, captured, SnapshotUse::RowsAndDefinitions).await?;
         let ServerSession { source, mut conn, facts } = session;
         source.client.ask(conn.query_drop("set character_set_results = binary")).await?;
         let reader = PoliteReader::new(&source.client, conn, &if yields { begun.names() } else { Vec::new() });

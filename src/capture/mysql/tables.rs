@@ -29,6 +29,19 @@ impl FoundTable {
     pub fn mapping(&self, captured: &CapturedTable) -> Result<ColumnMapping, BlockingError> {
         ColumnMapping::new(&captured.table, &self.name, self.created.definition.clone())
     }
+
+    /// Does one `select` give the same rows of both? Other columns and indexes do not matter for that.
+    pub fn is_selected_like(&self, other: &Self, captured: &CapturedTable) -> bool {
+        let selected = |table: &Self| {
+            let read = |column: &DeclaredColumn| DeclaredColumn { rules: None, ..column.clone() };
+            Some(Vec::from_iter(table.mapping(captured).ok()?.read_columns().map(read)))
+        };
+        self.name == other.name
+            && self.engine == other.engine
+            && self.created.primary_key == other.created.primary_key
+            && self.created.definition.row_end.is_some() == other.created.definition.row_end.is_some()
+            && selected(self) == selected(other)
+    }
 }
 
 /// The definitions to store. An error names the columns that do not fit the `[[table]]`.

@@ -22,7 +22,7 @@ use super::counted_at_service::changes_between;
 use super::fitness_service::hidden_table;
 use super::mq_undo_service::MqUndo;
 use super::parts_service::CaptureParts;
-use super::retraction_service::{mq_ends, partitions};
+use super::retraction_service::mq_ends;
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::{ChunkProgress, READING_END};
@@ -165,10 +165,10 @@ impl<'a> ChunkedSnapshot<'a> {
         let start = started(&tap).await?;
         let spans = Vec::from_iter(cut_off.into_iter().chain([changes_between(progress.taken_back_to, start)]));
         let unread = UnreadRows { from: progress.next.as_ref(), chunk: None };
-        for (partition, offset) in partitions(parts).zip(&progress.mq_from) {
-            let wanted = LaterChanges::within(id.clone(), &spans);
-            let mut undo = MqUndo::new(parts, &table.captured.table, partition, *offset, wanted);
-            while let Some(rows) = undo.next_rows().await? {
+        let wanted = |_| LaterChanges::within(id.clone(), &spans);
+        let mut undo = MqUndo::new(parts, &table.captured.table, &progress.mq_from, wanted);
+        while let Some(undone) = undo.next_rows().await? {
+            for (partition, rows) in undone {
                 let is_own = |row: usize| positions_of(&rows)[row] as u128 <= READING_END.0;
                 let is_meant = |row| if is_own(row) { Some(true) } else { unread.see(&rows, row, &Default::default()) };
                 let rows = rows_where(&rows, is_meant).ok_or(SnapshotFailure::LostProgress(UNKNOWN_KEY.into()))?;

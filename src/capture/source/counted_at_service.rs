@@ -1,4 +1,4 @@
-//! Adds a partition's rows to a comparison, as they were at a position of the log.
+//! Adds the partitions' rows to a comparison, as they were at a position of the log.
 //!
 //! Invariant: the changes since that position are undone from mq, so neither the log nor the counting waits.
 
@@ -14,6 +14,7 @@ use holdfast_tiers::mq::Offset;
 use super::by_difference_service::{COUNTING_WAIT, progress};
 use super::mq_undo_service::MqUndo;
 use super::parts_service::CaptureParts;
+use super::retraction_service::partitions;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
@@ -36,17 +37,42 @@ pub struct CountedAt<'a> {
 }
 
 impl CountedAt<'_> {
-    /// Gives what the partition's rows consist of. `None`: it has a gap that does not close, so it is never whole.
+    /// Gives what each partition's rows consist of. `None`: one has a gap that does not close, so it is never whole.
     pub async fn add(
         &self,
         comparison: &TableComparison,
-        partition: PartitionId,
         is_whole: impl Fn(&CountedTable) -> bool,
+    ) -> Result<Option<Vec<CountedTable>>, SnapshotFailure> {
+        let mut all = Vec::new();
+        for partition in partitions(self.parts) {
+            let Some(found) = self.add_present_rows(comparison, partition, &is_whole).await? else { return Ok(None) };
+            all.push(found);
+        }
+        let later = |partition: PartitionId| {
+            let top = self.top(&all[usize::from(partition.0)]);
+            LaterChanges::within(self.id.clone(), &[changes_between(self.position, top)])
+        };
+        let mut undo = MqUndo::new(self.parts, &self.captured.table, self.mq_from, later);
+        while let Some(rows) = undo.next_rows().await? {
+            comparison.add(ComparedSide::Counted, rows).await?;
+        }
+        Ok(Some(all))
+    }
+
+    fn top(&self, found: &CountedTable) -> Position {
+        progress(found, &self.id).map_or(Position::ZERO, Progress::top)
+    }
+
+    async fn add_present_rows(
+        &self,
+        comparison: &TableComparison,
+        partition: PartitionId,
+        is_whole: &impl Fn(&CountedTable) -> bool,
     ) -> Result<Option<CountedTable>, SnapshotFailure> {
         let counted = self.counted;
         let table = &*self.captured.table;
-        let top = |found: &CountedTable| progress(found, &self.id).map_or(Position::ZERO, Progress::top);
-        let has_reached = |found: &CountedTable| (without_time(self.position)..Position::LAST).contains(&top(found));
+        let has_reached =
+            |found: &CountedTable| (without_time(self.position)..Position::LAST).contains(&self.top(found));
         let is_ready = |found: &CountedTable| has_reached(found) && is_whole(found);
         if counted.once((table, partition), COUNTING_WAIT, has_reached).await?.complete_from == Day::MAX {
             return Err(WorkError::Failed("the cluster keeps no rows to compare; give it a cold tier".into()).into());
@@ -57,11 +83,6 @@ impl CountedAt<'_> {
         let found = counted.add_rows(comparison, (table, partition), self.first_day).await?;
         if !is_ready(&found) {
             return Err(WorkError::Failed(format!("partition {partition} has lost some of its latest changes")).into());
-        }
-        let later = LaterChanges::within(self.id.clone(), &[changes_between(self.position, top(&found))]);
-        let mut undo = MqUndo::new(self.parts, table, partition, self.mq_from[usize::from(partition.0)], later);
-        while let Some(rows) = undo.next_rows().await? {
-            comparison.add(ComparedSide::Counted, vec![(partition, rows)]).await?;
         }
         Ok(Some(found))
     }

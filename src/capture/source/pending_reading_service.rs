@@ -24,7 +24,6 @@ use super::fitness_service::cannot_be_read;
 use super::known_tables::ReadingProgress;
 use super::parts_service::{CaptureParts, CaptureReport, note_fetched};
 use super::reading_stream_service::ReadingStream;
-use super::retraction_service::partitions;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::{ChunkProgress, PendingReading, PendingStage, READING_END};
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
@@ -284,10 +283,8 @@ impl TableReader {
         };
         let at = CountedAt { parts, counted, captured, id, position, mq_from, first_day };
         let comparison = counted.comparison(&captured.table)?;
-        for partition in partitions(parts) {
-            if at.add(&comparison, partition, is_whole).await?.is_none() {
-                return Err(SnapshotFailure::LostProgress("some of its changes were never counted".into()));
-            }
+        if at.add(&comparison, is_whole).await?.is_none() {
+            return Err(SnapshotFailure::LostProgress("some of its changes were never counted".into()));
         }
         Ok((comparison, start))
     }

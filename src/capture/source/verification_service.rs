@@ -328,12 +328,9 @@ impl TableWatcher {
             mq_from: &start.mq_from,
             first_day: captured.table.history.captured_from(),
         };
-        for partition in partitions(&self.parts) {
-            let Some(found) = at.add(&sides.comparison, partition, has_all_rows).await? else { return Ok(false) };
-            sides
-                .corrected
-                .push(progress(&found, &self.correction_id(captured)).map_or(Position::ZERO, Progress::high));
-        }
+        let Some(all) = at.add(&sides.comparison, has_all_rows).await? else { return Ok(false) };
+        let id = self.correction_id(captured);
+        sides.corrected.extend(all.iter().map(|found| progress(found, &id).map_or(Position::ZERO, Progress::high)));
         Ok(true)
     }
 

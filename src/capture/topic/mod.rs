@@ -24,6 +24,7 @@ mod kafka;
 pub mod kafka_settings;
 mod keyed_rows;
 mod message_marks;
+mod origins;
 mod producers;
 mod progress;
 mod reader;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fetched::TopicExtent;
 use super::message_marks::MessageMarks;
+use super::origins::TopicOrigins;
 use super::producers::TopicProducers;
 use super::repeats::ConnectorRepeats;
 use super::snapshots::{MessagePlace, SnapshotMarks};
@@ -51,9 +52,10 @@ pub struct TopicProgress {
     pub marks: MessageMarks,
     pub lanes: BTreeMap<i32, LaneProgress>,
     pub snapshots: SnapshotMarks,
-    /// A hash of the database's table. If there are several, one's snapshot replaces nothing.
+    /// A hash of the database's table, if there is only one.
     pub origin: Option<u64>,
     pub has_several_origins: bool,
+    pub origins: TopicOrigins,
     pub producers: TopicProducers,
     pub truncated: Option<MessagePlace>,
     /// Earlier messages do not count: this one begins a snapshot, or has emptied the table.
@@ -171,6 +173,7 @@ impl TopicProgress {
         self.marks = MessageMarks::default();
         self.lost.get_or_insert_with(|| "was deleted and created again".into());
         self.snapshots.restart();
+        self.origins = TopicOrigins::default();
         for lane in self.lanes.values_mut() {
             (lane.round, lane.next, lane.low, lane.earlier.0) = (lane.round + 1, 0, (0, 0), 0);
             lane.repeats = ConnectorRepeats::default();
@@ -193,13 +196,21 @@ impl TopicProgress {
         let is_one_lane = self.lanes.len() == 1;
         // Nothing orders a truncate among the messages of other lanes.
         let truncated = self.truncated.filter(|_| is_one_lane && !self.producers.are_several());
-        let newest = self.snapshots.start(is_one_lane).max(truncated);
-        newest.filter(|_| !self.has_several_origins && !self.producers.are_shards()).max(self.floor)
+        let newest = match self.has_several_origins {
+            true => self.origins.snapshot_start(&self.snapshots, is_one_lane),
+            false => self.snapshots.start(is_one_lane).max(truncated),
+        };
+        newest.filter(|_| !self.producers.are_shards()).max(self.floor)
     }
 
-    /// Only its own producer can begin a snapshot again.
+    /// Only its own producer can begin a table's snapshot again.
     fn has_restarted_snapshot(&self) -> bool {
-        self.snapshots.is_restarted() && !self.producers.are_several()
+        self.snapshots.is_restarted() && !self.producers.are_several() && !self.has_several_origins
+    }
+
+    fn has_another_snapshot(&self) -> bool {
+        let is_routed = self.has_several_origins && !self.producers.are_several();
+        self.snapshots.is_repeated() && !(is_routed && self.origins.have_one_snapshot(&self.snapshots))
     }
 
     /// Does it have all that a count from scratch needs?
@@ -265,7 +276,7 @@ impl TopicProgress {
         let outdated = "cannot be read again with the new settings: messages are gone, and rows without a key cannot be \
                         replaced. `pass` leaves the earlier rows as they are";
         gaps.extend(self.is_outdated.then(|| (TopicGap::Unreadable, outdated.to_owned())));
-        gaps.extend(self.snapshots.is_repeated().then(|| (TopicGap::Snapshot, snapshot.to_owned())));
+        gaps.extend(self.has_another_snapshot().then(|| (TopicGap::Snapshot, snapshot.to_owned())));
         let repeats = "has a connector that repeats earlier changes. That ends when it has caught up, or with `pass`";
         gaps.extend(self.is_repeating().then(|| (TopicGap::Repeating, repeats.to_owned())));
         gaps

@@ -297,11 +297,11 @@ fn mark(topic: &mut TopicProgress, place: MessagePlace, decoded: &DecodedMessage
     if decoded.statement.is_some() {
         return Err("a statement has dropped, renamed or exchanged the table or a part of it");
     }
-    if let Some(origin) = decoded
+    let origin = decoded
         .table
         .as_ref()
-        .map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()))
-    {
+        .map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()));
+    if let Some(origin) = origin {
         topic.has_several_origins |= *topic.origin.get_or_insert(origin) != origin;
     }
     if let Some(producer) = decoded.producer {
@@ -309,10 +309,12 @@ fn mark(topic: &mut TopicProgress, place: MessagePlace, decoded: &DecodedMessage
     }
     if decoded.truncates && topic.floor.is_none_or(|it| (it.partition, it.offset) != (place.partition, place.offset)) {
         topic.truncated = Some(place);
+        topic.origins.add_truncate(origin.unwrap_or_default(), place);
         return Err("the table was truncated; a topic with several partitions or tables needs a new snapshot");
     }
     if decoded.snapshot.is_some() || !decoded.changes.is_empty() {
         topic.snapshots.add(place, decoded.snapshot);
+        topic.origins.add(origin.unwrap_or_default(), place, decoded.snapshot);
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ pub struct SnapshotMarks {
     passed: Option<MessagePlace>,
 }
 
-fn is_before(one: Option<MessagePlace>, other: Option<MessagePlace>) -> bool {
+pub fn is_before(one: Option<MessagePlace>, other: Option<MessagePlace>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one.is_before(other))
 }
 
@@ -55,7 +55,15 @@ impl SnapshotMarks {
         }
     }
 
-    fn newest(&self) -> Option<MessagePlace> {
+    pub fn earliest(&self) -> Option<MessagePlace> {
+        self.earliest
+    }
+
+    pub fn is_passed(&self, place: MessagePlace) -> bool {
+        Some(place) <= self.passed
+    }
+
+    pub fn newest(&self) -> Option<MessagePlace> {
         self.first.max(self.middle).max(self.last)
     }
 
@@ -73,7 +81,7 @@ impl SnapshotMarks {
     pub fn start(&self, is_one_lane: bool) -> Option<MessagePlace> {
         let ended = if is_before(self.last, self.newest()) { self.last } else { self.last_but_one };
         let only_row = self.last.filter(|_| is_one_lane && self.is_repeated() && self.middle <= self.last_but_one);
-        self.first.filter(|_| self.first > ended).or(only_row).filter(|start| Some(*start) > self.passed)
+        self.first.filter(|_| self.first > ended).or(only_row).filter(|start| !self.is_passed(*start))
     }
 
     pub fn pass(&mut self) {

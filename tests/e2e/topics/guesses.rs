@@ -44,6 +44,33 @@ fn a_database_that_has_replaced_another_is_counted_from_its_snapshot_on_an_order
 }
 
 #[test]
+fn routed_partitions_are_counted_from_a_snapshot_only_if_it_has_all_that_may_have_rows() {
+    let Some(topic) = Topic::new("routed", 1, &[]) else { return };
+    let of = |table: &str, mut message: Value| {
+        message["source"]["table"] = table.into();
+        message
+    };
+    let read = |table, ids: [i64; 2]| {
+        let [first, last] = ids.map(|id| row(id, 1, id));
+        [of(table, snapshot("first_in_data_collection", first)), of(table, snapshot("last_in_data_collection", last))]
+    };
+    topic.send(&[read("north", [1, 2]), read("south", [4, 8])].concat());
+    let shop = Shop::of(&topic);
+    shop.has("1 4 15");
+    topic.send(&[of("north", created(row(16, 1, 16))), of("west", created(row(32, 1, 32)))]);
+    topic.send(&[read("north", [1, 16]), read("south", [4, 8])].concat());
+    shop.lacks("another snapshot", "Order `reread`");
+    shop.order("reread");
+    assert_eq!(shop.lacks("another snapshot", "`pass`"), "1 6 63", "the snapshot lacks the rows of west");
+
+    topic.send(&[of("west", envelope("t", Null, Null))]);
+    topic.send(&[read("north", [1, 16]), read("south", [4, 64])].concat());
+    eventually("it is read", WITHIN, || shop.lacks("another snapshot", "truncated") == "1 7 127");
+    shop.order("reread");
+    shop.has("1 4 85");
+}
+
+#[test]
 fn an_unwrapped_delete_removes_its_row_with_the_configuration_that_init_writes() {
     let Some(topic) = Topic::new("unwrapped.orders", 1, &[]) else { return };
     for (id, amount, is_deleted) in [(1, 1, "false"), (2, 2, "false"), (2, 4, "false"), (1, 1, "true")] {

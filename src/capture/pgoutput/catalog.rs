@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::schema::ColumnType;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
 
@@ -17,6 +18,8 @@ pub struct ServerCatalog {
     pub relations: BTreeMap<u32, CatalogRelation>,
     pub types: BTreeMap<u32, CatalogType>,
     pub major_version: u32,
+    /// The digits of `money` after the point, which `lc_monetary` decides.
+    pub money_scale: u8,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -148,17 +151,19 @@ impl ServerCatalog {
         self.types_of(column).last()?.labels.as_deref()
     }
 
-    /// `None`: its values cannot be read.
-    pub fn form(&self, column: &CatalogColumn) -> Option<(PrintedForm, &'static str)> {
+    /// `wanted`: the type that a `[[table]]` gives it. `None`: its values cannot be read.
+    pub fn form(&self, column: &CatalogColumn, wanted: Option<ColumnType>) -> Option<(PrintedForm, &'static str)> {
         match self.types_of(column).last()? {
-            base if base.is_built_in => PrintedForm::of(&base.name),
+            base if base.is_built_in => wanted
+                .and_then(|wanted| PrintedForm::converting(&base.name, wanted, self.money_scale))
+                .or_else(|| PrintedForm::of(&base.name)),
             base => PrintedForm::of("text").filter(|_| base.labels.is_some() || base.name == "citext"),
         }
     }
 
-    pub fn declared(&self, column: &CatalogColumn) -> DeclaredColumn {
+    pub fn declared(&self, column: &CatalogColumn, wanted: Option<ColumnType>) -> DeclaredColumn {
         let modifier = self.types_of(column).map(|it| it.modifier).fold(column.modifier, i32::max) - 4;
-        let sql_type = match (self.form(column), self.types_of(column).last()) {
+        let sql_type = match (self.form(column, wanted), self.types_of(column).last()) {
             (Some((PrintedForm::Numeric, name)), _) if modifier >= 0 => {
                 // The scale has 11 bits and a sign, and may exceed the precision.
                 let (precision, scale) = (modifier >> 16, (modifier << 21) >> 21);

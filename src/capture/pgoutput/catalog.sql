@@ -45,4 +45,5 @@ select json_build_array(
                             from pg_enum e where enumtypid = t.oid order by enumsortorder)
                 end)), '{}')
        from pg_type t where t.oid = any (array(table types))),
-    current_setting('server_version_num')::int / 10000)
+    current_setting('server_version_num')::int / 10000,
+    scale(0::money::numeric))

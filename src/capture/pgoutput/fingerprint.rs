@@ -11,6 +11,7 @@ use super::catalog::CatalogRelation;
 use super::layout::{TableTree, stored_type};
 use super::lsn::Lsn;
 use super::setup::TableSetup;
+use super::value::PrintedForm;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableFingerprint {
@@ -44,7 +45,10 @@ fn relation_hash(setup: &TableSetup<'_>, tree: &TableTree, relation: &CatalogRel
     let publication = catalog
         .publication(setup.publication)
         .map(|own| (own.oid, &own.version, BTreeSet::from_iter(catalog.listings(relation, own).map(|it| &it.version))));
-    hash(&(relation.file, columns, parents, publication))
+    let stored = hash(&(relation.file, columns, parents, publication));
+    // Another locale may move the point of each amount.
+    let has_money = tree.forms.iter().any(|form| matches!(form, PrintedForm::Money { .. }));
+    if has_money { hash(&(stored, catalog.money_scale)) } else { stored }
 }
 
 impl TableFingerprint {

@@ -4,8 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_model::schema::Table;
+
 use super::catalog::{CatalogColumn, CatalogRelation, ServerCatalog};
-use crate::binlog::column_mapping::ColumnMapping;
+use super::value::PrintedForm;
+use crate::binlog::column_mapping::{ColumnMapping, find_columns};
 use crate::blocking_error::BlockingError;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::NameCase;
@@ -17,6 +20,8 @@ pub struct TableTree {
     /// The root, and all below it.
     pub relations: Vec<u32>,
     pub mapping: ColumnMapping,
+    /// In the order of the `[[table]]`.
+    pub forms: Vec<PrintedForm>,
 }
 
 /// `text` and `varchar` become each other without a change of any value.
@@ -50,12 +55,21 @@ impl TableTree {
             }
             trees.entry(root).or_default().push(*oid);
         }
-        let tree = |(root, relations)| {
-            let CatalogRelation { name, columns, .. } = &catalog.relations[&root];
-            let declared: Vec<_> = columns.iter().map(|column| catalog.declared(column)).collect();
-            Ok(Self { root, relations, mapping: ColumnMapping::new(&captured.table, name, declared.into())? })
-        };
-        trees.into_iter().map(tree).collect()
+        trees.into_iter().map(|(root, relations)| Self::new(catalog, &captured.table, root, relations)).collect()
+    }
+
+    fn new(catalog: &ServerCatalog, table: &Table, root: u32, relations: Vec<u32>) -> Result<Self, BlockingError> {
+        let CatalogRelation { name, columns, .. } = &catalog.relations[&root];
+        let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str()));
+        // The mapping reports what is wrong with the names.
+        let found = find_columns(table, &names).unwrap_or_default();
+        let wanted = |index| found.iter().find(|(_, it)| *it == Some(index)).map(|(at, _)| table.columns[*at].kind);
+        let declared =
+            Vec::from_iter(columns.iter().enumerate().map(|(index, it)| catalog.declared(it, wanted(index))));
+        let mapping = ColumnMapping::new(table, name, declared.into())?;
+        let forms = mapping.used.iter().filter_map(|used| catalog.form(&columns[used.index], wanted(used.index)));
+        let forms = forms.map(|(form, _)| form).collect();
+        Ok(Self { root, relations, mapping, forms })
     }
 
     /// In the order of the `[[table]]`. All relations of a tree have the root's columns, in any order.

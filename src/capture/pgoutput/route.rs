@@ -111,8 +111,8 @@ impl RouteTarget<'_> {
             if !has_stayed && !is_as_today {
                 known_from = known_from.max(fingerprint.names_from());
             }
-            let (form, _) =
-                catalog.form(column).filter(|_| stored_type(sent.columns[index].1) == stored_type(column.type_oid))?;
+            let is_same_type = stored_type(sent.columns[index].1) == stored_type(column.type_oid);
+            let form = is_same_type.then_some(tree.forms[cell])?;
             let label = |it: &(String, String)| (it.0.clone().into_bytes(), fingerprint.label_from(it));
             let mut labels = catalog.labels(column).map(|all| Vec::from_iter(all.iter().map(label)));
             labels.iter_mut().for_each(|labels| labels.sort());

@@ -196,6 +196,9 @@ fn values_are_read_exactly_or_not_at_all() {
     assert_eq!(Int.cell(b"-9223372036854775808"), SourceCell::Int(i64::MIN));
     assert_eq!(Numeric.cell(b"-0.05"), SourceCell::Decimal { unscaled: -5, scale: 2 });
     assert_eq!(Numeric.cell(b"12.050"), SourceCell::Decimal { unscaled: 12_050, scale: 3 });
+    for (text, scale) in [("-$1,234.50", 2), ("(1.234,50 €)", 2), ("123\u{a0}450\u{2212} ￥", 0)] {
+        assert_eq!(Money { scale }.cell(text.as_bytes()), SourceCell::Decimal { unscaled: -123_450, scale });
+    }
     assert_eq!(Padded.cell(b" a\t  "), SourceCell::Bytes(b" a\t"));
     let tiny = format!("0.{}1", "0".repeat(257));
     let numbers = [(Numeric, "NaN"), (Numeric, &*tiny), (Double, "-Infinity"), (Real, "NaN")];

@@ -2,6 +2,8 @@
 //!
 //! Invariant: snapshots and the log share this. What has no exact counterpart, such as `NaN` or `infinity`, is unreadable.
 
+use holdfast_model::schema::ColumnType;
+
 use crate::binlog::cell::decimal_text;
 use crate::rows::cell::{Civil, SourceCell};
 
@@ -10,6 +12,10 @@ pub enum PrintedForm {
     Int,
     Bool,
     Numeric,
+    /// Its symbols and separators are those of the server's locale.
+    Money {
+        scale: u8,
+    },
     Real,
     Double,
     Text,
@@ -48,12 +54,26 @@ impl PrintedForm {
         })
     }
 
+    /// As `of`, for a type that becomes this one only if a `[[table]]` asks for it.
+    pub fn converting(type_name: &str, wanted: ColumnType, money_scale: u8) -> Option<(Self, &'static str)> {
+        match (type_name, wanted) {
+            ("money", ColumnType::Decimal { .. }) => Some((Self::Money { scale: money_scale }, "numeric")),
+            ("numeric", ColumnType::Double) => Self::of("float8"),
+            ("numeric" | "float4" | "float8" | "date" | "timestamp" | "timestamptz", ColumnType::Text) => {
+                Self::of("text")
+            }
+            (array, ColumnType::Text) => array.strip_prefix('_').and_then(Self::of).and(Self::of("text")),
+            _ => None,
+        }
+    }
+
     #[inline(always)]
     pub fn cell(self, text: &[u8]) -> SourceCell<'_> {
         let cell = match self {
             Self::Int => int(text).map(SourceCell::Int),
             Self::Bool => Some(SourceCell::Int((text == b"t").into())),
             Self::Numeric => numeric(text),
+            Self::Money { scale } => money(text).map(|unscaled| SourceCell::Decimal { unscaled, scale }),
             Self::Real => parsed::<f32>(text).filter(|value| value.is_finite()).map(SourceCell::Float),
             Self::Double => parsed::<f64>(text).filter(|value| value.is_finite()).map(SourceCell::Double),
             Self::Text => Some(SourceCell::Bytes(text)),
@@ -93,6 +113,13 @@ fn numeric(text: &[u8]) -> Option<SourceCell<'static>> {
         Some(SourceCell::Decimal { unscaled: unscaled.into(), scale: fraction.len() as u8 })
     };
     short().or_else(|| decimal_text(text)?.ok())
+}
+
+/// In its smallest unit. Every locale prints all digits, and marks a debt in one of these ways.
+fn money(text: &[u8]) -> Option<i128> {
+    let text = std::str::from_utf8(text).ok()?;
+    let units: i128 = String::from_iter(text.chars().filter(char::is_ascii_digit)).parse().ok()?;
+    Some(if text.contains(['-', '\u{2212}', '(']) { -units } else { units })
 }
 
 #[inline]

@@ -78,7 +78,6 @@ pub async fn read_rows(
     sink: &mut dyn SnapshotSink,
 ) -> Result<(), WorkError> {
     let (root, mut count) = (&catalog.relations[&tree.root], 0u64);
-    let forms = Vec::from_iter(tree.columns(root).filter_map(|column| catalog.form(column)));
     connection.send(|frame| frontend::query(query, frame)).await?;
     loop {
         let frames = within(LONGEST_SILENCE, connection.frames()).await?;
@@ -88,7 +87,7 @@ pub async fn read_rows(
                 b'D' => {
                     body.u16().ok_or_else(unexpected)?;
                     cells.clear();
-                    for (form, _) in &forms {
+                    for form in &tree.forms {
                         cells.push(
                             body.field().ok_or_else(unexpected)?.map_or(SourceCell::Null, |text| form.cell(text)),
                         );

@@ -169,6 +169,8 @@ impl ColumnConversion {
                 "MariaDB's uuid has no form that is the same everywhere; add a generated column of type char(36)",
             ),
             "tinyblob" | "blob" | "mediumblob" | "longblob" => Self::Other("it holds bytes, not text"),
+            "money" => Self::Other("it is captured only if you list it as a decimal"),
+            "array" => Self::Other("it is captured only if you list it as text, and its elements have a built-in type"),
             "" => Self::Other("the log does not say its type"),
             _ => Self::Other("its type is not supported"),
         }

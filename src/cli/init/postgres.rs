@@ -63,7 +63,8 @@ impl PostgresDatabase {
 }
 
 fn survey(catalog: &ServerCatalog, table: &CatalogRelation, key: Vec<String>) -> TableSurvey {
-    let columns = Vec::from_iter(table.columns.iter().map(|column| (catalog.declared(column), !column.is_not_null)));
+    let columns =
+        Vec::from_iter(table.columns.iter().map(|column| (catalog.declared(column, None), !column.is_not_null)));
     let mut survey = declared(&table.name.table, &columns, key);
     for ((surveyed, column), (declared, _)) in survey.columns.iter_mut().zip(&table.columns).zip(&columns) {
         surveyed.source_type = catalog.type_name(column).map_or(SourceType::Plain, SourceType::of_postgres);

@@ -139,6 +139,25 @@ fn rows_that_the_database_archives_go_on_counting_through_verifying_and_reading_
 }
 
 #[test]
+fn the_last_update_of_a_purged_row_counts_once_though_its_table_is_read_again() {
+    let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    let update_and_purge = |id: i64| {
+        format!(
+            "use shop; update orders set amount = 15 where id = {id}; delete from orders where id >= {id}; \
+             set binlog_format = STATEMENT; update orders set amount = amount + 1 where id = 1"
+        )
+    };
+    shop.totals_while_read_again(|| drop(shop.database.sql(&update_and_purge(900))));
+    assert_eq!(shop.total(), 10_006);
+    shop.server.kill();
+    shop.database.sql(&format!("{}; set binlog_format = ROW; {}", update_and_purge(800), update_and_purge(700)));
+    shop.server = shop.sandbox.start();
+    assert_eq!(shop.total(), 10_018);
+    assert_done(shop.run(&["verify"]));
+}
+
+#[test]
 fn a_table_with_loaded_rows_is_captured_only_from_a_day_that_is_given() {
     let Some(shop) = CapturedShop::start(Kind::MariaDb, "", |config| config + ITEMS) else { return };
     shop.database.sql(CREATE_ITEMS);

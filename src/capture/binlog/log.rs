@@ -430,11 +430,16 @@ impl LogReader {
         Ok(())
     }
 
-    /// Rows of an XA transaction are read even before their table's snapshot. To read the table again for an error there would
-    /// lead to the same rows, for ever.
+    /// Early changes and those of an XA transaction are read even before their table's snapshot. To read the table again for an error
+    /// there would lead to the same rows, for ever.
     fn postpone(&mut self, error: BlockingError, start: LogPlace) -> Result<(), BlockingError> {
-        let can_wait = self.transaction.is_xa && self.mapping.is_outdated(&error, start.position());
-        can_wait.then(|| self.prepared.postpone(&error)).ok_or(error)
+        if !self.mapping.is_outdated(&error, start.position()) {
+            return Err(error);
+        }
+        if self.transaction.is_xa {
+            self.prepared.postpone(&error);
+        }
+        Ok(())
     }
 
     fn begin_transaction(&mut self, start: LogPlace, is_xa: bool) {

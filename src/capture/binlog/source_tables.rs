@@ -66,6 +66,8 @@ pub struct SourceTables {
     pub doubted: BTreeSet<usize>,
     /// Those with a table whose place a copy has taken. Nothing shows that the copy has the same rows.
     pub swapped: BTreeSet<usize>,
+    /// Those that get their rows from before `since`, too. Statements are skipped there all the same.
+    pub with_early_changes: BTreeSet<usize>,
 }
 
 type Change = Result<(), RowsChanged>;
@@ -79,6 +81,7 @@ impl SourceTables {
             undefined: BTreeSet::new(),
             doubted: BTreeSet::new(),
             swapped: BTreeSet::new(),
+            with_early_changes: BTreeSet::new(),
         }
     }
 
@@ -88,11 +91,13 @@ impl SourceTables {
 
     /// The `[[table]]` that gets the table's rows at this place of the log, and how.
     pub fn captured(&self, name: &TableName, at: Position) -> Option<(usize, Arc<ColumnMapping>)> {
-        let table = self.tables.iter().find(|table| table.name.is(name, self.case) && at >= table.since)?;
-        match &table.role {
-            TableRole::Captured(target, mapping) => Some((*target, mapping.clone())),
-            TableRole::Copy(_) => None,
-        }
+        let mut named = self.tables.iter().filter(|table| table.name.is(name, self.case));
+        named.find_map(|table| match &table.role {
+            TableRole::Captured(target, mapping) if at >= table.since || self.with_early_changes.contains(target) => {
+                Some((*target, mapping.clone()))
+            }
+            _ => None,
+        })
     }
 
     /// Has a snapshot everything that the `[[table]]`'s rows were at this place of the log?

@@ -148,7 +148,9 @@ impl TableMapping {
         let mut number = 0;
         self.unsure_labels.extend(self.prepared_labels.iter().cloned());
         for (target, (table, mut rows)) in self.targets.iter_mut().zip(taken).enumerate() {
-            if self.sources.is_in_snapshot(target, place.position()) {
+            if self.sources.is_in_snapshot(target, place.position())
+                && !self.sources.with_early_changes.contains(&target)
+            {
                 continue;
             }
             rows.reposition(place, &mut number);

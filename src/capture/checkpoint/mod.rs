@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
-use crate::checkpoint::pending::PendingReading;
+use crate::checkpoint::pending::{PendingReading, PendingStage};
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
@@ -118,6 +118,16 @@ pub struct TableReading {
     /// Labels whose question marks are their own.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub confirmed_labels: BTreeSet<ShownLabel>,
+}
+
+impl TableReading {
+    /// As `PendingStage::Comparing` says.
+    pub fn keeps_early_changes(&self) -> bool {
+        matches!(
+            self.pending,
+            Some(PendingReading { stage: PendingStage::Comparing { keeps_early_changes: true, .. }, .. })
+        )
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

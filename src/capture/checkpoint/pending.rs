@@ -36,6 +36,8 @@ pub enum PendingStage {
     Comparing {
         replaced: TableGeneration,
         log_from: Position,
+        /// The log's changes before `log_from` count, too, as far as the new definitions can decode them.
+        keeps_early_changes: bool,
     },
     Closing,
 }

@@ -15,6 +15,7 @@ use crate::blocking_error::BlockingError;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::WalResume;
 use crate::position::{LogName, LogPlace};
+use crate::rows::captured_table::CapturedTable;
 use crate::rows::column_conversion::UsedColumn;
 use crate::rows::table_names::{NameCase, TableName};
 
@@ -81,4 +82,12 @@ pub fn other_definition<'a>(table: &Table, sides: [&'a [DefinedTable]; 2], case:
         !all.iter().any(|it| it.name.is(&one.name, case) && it.used(table) == one.used(table))
     };
     [0, 1].into_iter().find_map(|side| sides[side].iter().find(|one| lacks(sides[1 - side], one))).map(|it| &it.name)
+}
+
+/// Do both decode the rows of each table alike that both have?
+pub fn decode_alike(captured: &CapturedTable, earlier: &Resume, later: &Resume, case: NameCase) -> bool {
+    later.tables.iter().filter(|one| captured.has(&one.name, case)).all(|one| {
+        let mut same = earlier.tables.iter().filter(|other| other.name.is(&one.name, case));
+        same.all(|other| other.used(&captured.table) == one.used(&captured.table))
+    })
 }

@@ -114,6 +114,7 @@ fn mapping_of(
     let mut mapping = TableMapping::new(targets, sources);
     (mapping.sources_mut().case, mapping.parent_deletes) = (case, parent_deletes);
     for (target, (reading, is_parked)) in readings.into_iter().enumerate() {
+        mapping.sources_mut().with_early_changes.extend(reading.keeps_early_changes().then_some(target));
         mapping.sources_mut().undefined.extend(reading.undefined);
         match is_parked {
             true => mapping.parked.push(target),

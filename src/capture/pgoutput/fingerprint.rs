@@ -29,7 +29,14 @@ pub struct TableFingerprint {
     pub time_bounds: BTreeMap<u32, i64>,
     /// The latest partitions that have left the table with only archived rows. The log may still have changes of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    archived: Vec<u32>,
+    archived: Vec<ArchivedPartition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct ArchivedPartition {
+    oid: u32,
+    /// Behind its last change.
+    end: Lsn,
 }
 
 const MOST_ARCHIVED: usize = 256;
@@ -68,16 +75,17 @@ impl TableFingerprint {
     }
 
     /// Lets the partitions go that the table has no more, if all their rows are from before this time. Those rows stay counted.
-    pub fn forget_archived(&mut self, now: &TableSetup<'_>, before_us: i64) {
+    /// `end`: of the log, after the catalog was read.
+    pub fn forget_archived(&mut self, now: &TableSetup<'_>, before_us: i64, end: Lsn) {
         let is_gone = |oid: &u32| now.trees.iter().all(|tree| tree.relations.binary_search(oid).is_err());
         for (oid, _) in self.time_bounds.iter().filter(|(oid, bound)| **bound <= before_us && is_gone(oid)) {
-            self.archived.extend(self.relations.remove(oid).map(|_| *oid));
+            self.archived.extend(self.relations.remove(oid).map(|_| ArchivedPartition { oid: *oid, end }));
         }
         self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
     }
 
-    pub fn has_archived(&self, oid: u32) -> bool {
-        self.archived.contains(&oid)
+    pub fn archived_at(&self, oid: u32) -> Option<Lsn> {
+        self.archived.iter().rfind(|partition| partition.oid == oid).map(|partition| partition.end)
     }
 
     /// An error says why it does not hold any more. Otherwise it holds if the partitions that are returned are empty.

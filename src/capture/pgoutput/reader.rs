@@ -199,10 +199,11 @@ impl WalReader {
     fn add_relation(&mut self, oid: u32, mut sent: SentRelation) {
         let CheckedCatalog { catalog, fingerprints, trees, .. } = &*self.checked;
         let mut routes = Vec::new();
-        for (index, (FollowedTable { captured, .. }, trees)) in self.tables.iter().zip(trees).enumerate() {
+        for (index, (FollowedTable { captured, reading, .. }, trees)) in self.tables.iter().zip(trees).enumerate() {
             let Some(fingerprint) = fingerprints.get(&*captured.table.name) else { continue };
             let has_heirs = self.tables.iter().any(|it| it.captured.inherits_from(captured));
-            let target = RouteTarget { index, captured, has_heirs, catalog, trees, fingerprint };
+            let keeps_early_changes = reading.keeps_early_changes();
+            let target = RouteTarget { index, captured, has_heirs, keeps_early_changes, catalog, trees, fingerprint };
             routes.extend(target.route(oid, &sent, self.published));
         }
         if routes.is_empty() {
@@ -245,7 +246,8 @@ impl WalReader {
         let end = lsn.place().row_position(*number);
 
         let (_, routes) = self.relations.get(&oid).ok_or_else(malformed)?;
-        for route in routes.iter().filter(|route| route.commits.contains(&lsn)) {
+        for route in routes {
+            let Some(as_of) = route.read_as_of(lsn, images, tuples) else { continue };
             let (buffer, mut rest, mut deleted) = (&mut self.tables[route.target].buffer, tuples, None);
             // Also of rows that were read before: a checkpoint may lie between the two halves of a move.
             if buffer.table().history.archived_after_days().is_some() {
@@ -259,12 +261,12 @@ impl WalReader {
             cells.resize(route.used.len(), SourceCell::Null);
             for (image, number) in images.iter().zip(before + 1..=u32::MAX) {
                 // What is buffered of it lies beyond `read_to`, and is never cut.
-                if let Err(how) = route.read_tuple(&mut rest, (lsn, *image), cells) {
+                if let Err(how) = route.read_tuple(&mut rest, (as_of, *image), cells) {
                     return Err(self.changed(route, how));
                 }
                 if let Some((from, tuple)) = &deleted
                     && let Some(from) = self.relations[from].1.iter().find(|it| it.target == route.target)
-                    && let Some(old) = from.moved_row(buffer.table(), (lsn, tuple), cells)
+                    && let Some(old) = from.moved_row(buffer.table(), (as_of, tuple), cells)
                 {
                     let mut writer = ChangeWriter::new(&from.name, &from.used, false);
                     writer.push(

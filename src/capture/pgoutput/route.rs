@@ -26,6 +26,7 @@ pub struct RouteTarget<'a> {
     pub index: usize,
     pub captured: &'a CapturedTable,
     pub has_heirs: bool,
+    pub keeps_early_changes: bool,
     pub catalog: &'a ServerCatalog,
     pub trees: &'a [TableTree],
     pub fingerprint: &'a TableFingerprint,
@@ -36,6 +37,7 @@ pub struct RelationRoute {
     pub name: TableName,
     /// Rows of other commits do not concern the `[[table]]`.
     pub commits: Range<Lsn>,
+    keeps_early_changes: bool,
     pub has_heirs: bool,
     pub used: Vec<UsedColumn>,
     /// Rows from before cannot be read with today's catalog.
@@ -70,22 +72,34 @@ impl RouteTarget<'_> {
         let found = find_columns(&self.captured.table, &names).ok();
         let indexes: Option<Vec<usize>> = found.and_then(|all| all.into_iter().map(|(_, index)| index).collect());
         let name = TableName::new(&sent.schema, &sent.name);
-        let tree = self.trees.iter().find(|tree| tree.relations.binary_search(&oid).is_ok());
-        let until = match tree {
-            Some(_) => Lsn::NEVER,
+        let own_tree = self.trees.iter().find(|tree| tree.relations.binary_search(&oid).is_ok());
+        // It may have gone before its last changes were read. They have the columns of its table.
+        let archived_at = self.fingerprint.archived_at(oid).filter(|_| own_tree.is_none());
+        let tree =
+            own_tree.or(archived_at.and(self.trees.iter().find(|tree| self.catalog.relations[&tree.root].kind == 'p')));
+        let until = match (own_tree, archived_at) {
+            (Some(_), _) => Lsn::NEVER,
+            (None, Some(end)) => end,
             // It has come and gone.
-            None if self.captured.has(&name, NameCase::Matters) => Lsn::NEVER,
-            // It has gone before its last changes were read.
-            None if self.fingerprint.has_archived(oid) => Lsn::NEVER,
+            _ if self.captured.has(&name, NameCase::Matters) => Lsn::NEVER,
             // A former owner may have counted it as a partition that no checkpoint has.
-            None if self.fingerprint.is_partitioned && indexes.is_some() => Lsn(published.0.saturating_add(1)),
-            None => return None,
+            _ if self.fingerprint.is_partitioned && indexes.is_some() => Lsn(published.0.saturating_add(1)),
+            _ => return None,
         };
-        let columns = tree.zip(indexes).and_then(|(tree, indexes)| self.columns(tree, (oid, sent), indexes));
+        let like = |tree: &TableTree| if archived_at.is_some() { tree.root } else { oid };
+        let columns = tree.zip(indexes).and_then(|(tree, indexes)| self.columns(tree, (like(tree), sent), indexes));
         let (known_from, columns) = columns.unwrap_or((Lsn::NEVER, Vec::new()));
-        let (commits, used) =
-            (self.fingerprint.since..until, tree.map(|it| it.mapping.used.clone()).unwrap_or_default());
-        Some(RelationRoute { target: self.index, name, commits, has_heirs: self.has_heirs, used, known_from, columns })
+        Some(RelationRoute {
+            target: self.index,
+            name,
+            commits: self.fingerprint.since..until,
+            keeps_early_changes: self.keeps_early_changes,
+            has_heirs: self.has_heirs,
+            used: tree.map(|it| it.mapping.used.clone()).unwrap_or_default(),
+            // The numbers of its own columns are gone with it, so only their names tell.
+            known_from: if archived_at.is_some() { known_from.max(self.fingerprint.names_from()) } else { known_from },
+            columns,
+        })
     }
 
     /// `indexes`: where the messages have the names of the `[[table]]`'s columns.
@@ -124,6 +138,17 @@ impl RouteTarget<'_> {
 }
 
 impl RelationRoute {
+    /// The commit as of which this change is read. `None`: it does not concern the `[[table]]`, or is an early one that cannot be read.
+    #[inline]
+    pub fn read_as_of(&self, lsn: Lsn, images: &[RowImage], mut tuples: WireBytes<'_>) -> Option<Lsn> {
+        let since = self.commits.start;
+        if lsn >= since || !self.keeps_early_changes {
+            return Some(lsn).filter(|lsn| self.commits.contains(lsn));
+        }
+        let mut cells = vec![SourceCell::Null; self.used.len()];
+        images.iter().all(|image| self.read_tuple(&mut tuples, (since, *image), &mut cells).is_ok()).then_some(since)
+    }
+
     /// The deleted row, if it is the `inserted` one. An update into another partition is logged as these two.
     pub fn moved_row<'a>(
         &self,

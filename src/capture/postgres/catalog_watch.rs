@@ -20,6 +20,8 @@ use crate::pgoutput::reader::CheckedCatalog;
 use crate::pgoutput::resume::TableFingerprints;
 use crate::rows::captured_table::CapturedTable;
 
+const LOG_END: &str = "select pg_current_wal_insert_lsn() - '0/0'";
+
 pub struct CatalogWatch {
     source: PostgresSource,
     tables: Vec<CapturedTable>,
@@ -124,14 +126,14 @@ impl CatalogWatch {
         if let Some(days) = archived_after_days {
             // The database's clock decides what is archived, as for a delete.
             let now_us: i64 = connection.json("select (extract(epoch from now()) * 1e6)::int8").await?;
-            fingerprint.forget_archived(&setup, now_us - i64::from(days) * DAY_US);
+            fingerprint.forget_archived(&setup, now_us - i64::from(days) * DAY_US, connection.json(LOG_END).await?);
         }
         for oid in fingerprint.check(&setup).map_err(changed)? {
             if connection.query(&format!("select pg_relation_size({oid}::oid)")).await? != ["0"] {
                 return Err(changed(format!("{} is new, and has rows", catalog.relations[&oid].name)).into());
             }
         }
-        fingerprint.renew(&setup, connection.json("select pg_current_wal_insert_lsn() - '0/0'").await?);
+        fingerprint.renew(&setup, connection.json(LOG_END).await?);
         for tree in trees.iter().filter(|_| archived_after_days.is_some()) {
             fingerprint.time_bounds.append(&mut time_bounds(connection, captured, tree).await?);
         }

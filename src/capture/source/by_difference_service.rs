@@ -179,6 +179,29 @@ impl<'a> EarlierStreams<'a> {
         self.has_opening(found) && !found.sources.iter().any(|(source, progress)| self.is_open(source, progress))
     }
 
+    /// Covers in the present stream what the partitions have counted of earlier ones within a span. mq has its opening.
+    pub async fn pass_on_spans(&self, counted: &CountedSide, within: Span) -> Result<(), WorkError> {
+        let table = &self.captured.table;
+        let stream = self.parts.stream(self.captured);
+        let mut publisher = BatchPublisher::new(self.parts.mq.clone(), self.parts.settings.clone());
+        for partition in partitions(self.parts) {
+            let found = counted.once((table, partition), COUNTING_WAIT, |found| self.has_opening(found)).await?;
+            // A sealed one has passed its spans on before.
+            let is_unsealed = |(source, progress): &&(SourceId, Progress)| {
+                *source != self.current
+                    && stream_incarnation(source, &stream).is_some()
+                    && progress.top() < Position::LAST
+            };
+            let spans = found.sources.iter().filter(is_unsealed).flat_map(|(_, progress)| progress.spans());
+            for span in Vec::from_iter(spans.filter(|span| span.overlaps(within) && !within.is_empty())) {
+                let span = Span::new(span.from.max(within.from), span.to.min(within.to));
+                publisher.publish(empty_batch(table, partition, self.current.clone(), span)).await;
+            }
+        }
+        publisher.drain().await;
+        Ok(())
+    }
+
     /// mq has the opening of the present stream.
     pub async fn seal(&self, counted: &CountedSide) -> Result<(), WorkError> {
         let parts = self.parts;

@@ -19,6 +19,8 @@ use crate::rows::table_names::NameCase;
 pub struct Refresh {
     pub tables: Vec<Arc<str>>,
     pub reason: String,
+    /// The log cannot be followed past the cause, so it goes on at its end.
+    pub skips_log: bool,
 }
 
 /// Changes with anything in the configuration that decides which rows and values a table gets.
@@ -130,7 +132,7 @@ pub fn tables_to_read(
     }
     match reasons.join("; ") {
         reason if reason.is_empty() => Ok(None),
-        reason if can_read => Ok(Some(Refresh { tables: found, reason })),
+        reason if can_read => Ok(Some(Refresh { tables: found, reason, skips_log: false })),
         reason => {
             let remedy = "with snapshot = false it cannot be read: take the change back, or give it a [[source]] of its \
                 own, with the same url";

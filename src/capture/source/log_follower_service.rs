@@ -127,11 +127,14 @@ impl LogFollower {
         at: &LogCheckpoint,
     ) -> Result<Self, BlockingError> {
         let tables = followed_tables(parts);
-        let (links, log) = (cascade_links(&tables), session.log(at, tables)?);
+        let keep_early_changes = Vec::from_iter(tables.iter().map(|table| table.reading.keeps_early_changes()));
+        let links = cascade_links(&tables);
+        let log = session.log(at, tables)?;
         let since = |tables: &LoggedTables| tables.defined.iter().map(|table| table.since).max().unwrap_or_default();
         let since: Vec<Position> = log.tables().iter().map(since).collect();
         // A table that was read again later has everything up to then.
-        let from: Vec<Position> = since.iter().map(|since| at.position.max(*since)).collect();
+        let from = |(since, is_early): (&Position, bool)| if is_early { at.position } else { at.position.max(*since) };
+        let from: Vec<Position> = since.iter().zip(keep_early_changes).map(from).collect();
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
         let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
         let openings = parts.tables.iter().flat_map(openings).collect();

@@ -142,7 +142,7 @@ impl TableReader {
     async fn attempt(&self, pending: &mut PendingReading, rest: Duration) -> Result<(), SnapshotFailure> {
         match pending.stage.clone() {
             PendingStage::Publishing(progress) => self.publish_all(pending, progress, rest).await?,
-            PendingStage::Comparing { replaced, log_from } => {
+            PendingStage::Comparing { replaced, log_from, .. } => {
                 sleep(rest).await;
                 self.publish_difference(pending, replaced, log_from).await?;
             }

@@ -5,7 +5,7 @@
 
 use holdfast_model::position::{Position, Span};
 
-use super::by_difference_service::{self, ReadingWay};
+use super::by_difference_service::{self, EarlierStreams, ReadingWay};
 use super::parts_service::{CaptureParts, note_fetched};
 use super::reading_stream_service::ReadingStream;
 use super::retraction_service::mq_ends;
@@ -23,6 +23,8 @@ use crate::rows::captured_table::CapturedTable;
 
 /// The readings that begin at one place of the log.
 pub struct RowPublishing {
+    /// Says under which ids they are published.
+    begun: Checkpoint,
     tables: Vec<ReadTable>,
 }
 
@@ -34,6 +36,8 @@ struct ReadTable {
     stream: ReadingStream,
     /// If it is read by difference, and in the snapshot.
     comparison: Option<TableComparison>,
+    /// The log gives it the changes from here on, though its reading begins later.
+    early_from: Option<Position>,
 }
 
 impl RowPublishing {
@@ -61,7 +65,7 @@ impl RowPublishing {
                 let replaced = begun.generations.insert(name.to_owned(), generation).unwrap_or_default();
                 let stream = ReadingStream::new(&parts, &begun, captured, OPENING_SPAN.to);
                 let is_beside_log = way != ReadingWay::Parked && !parts.needs_snapshot(captured);
-                tables.push(ReadTable { way, is_beside_log, replaced, stream, comparison: None });
+                tables.push(ReadTable { way, is_beside_log, replaced, stream, comparison: None, early_from: None });
             }
             // Save before publishing: the next attempt must use other ids.
             save_checkpoint(worker, begun.clone()).await?;
@@ -81,7 +85,7 @@ impl RowPublishing {
             }
             note_ids(&tables, false);
             captured.iter().for_each(|it| parts.known.change(&it.table.name, |table| table.lacks_counted_rows = false));
-            return Ok(Self { tables });
+            return Ok(Self { begun, tables });
         }
     }
 
@@ -101,6 +105,24 @@ impl RowPublishing {
         }
     }
 
+    /// Lets the log bring the table's changes in this span, which lies between the checkpoint and the reading's start. Those that the
+    /// earlier streams have brought must not count again.
+    pub async fn keep_early_changes(
+        &mut self,
+        parts: &CaptureParts,
+        index: usize,
+        captured: &CapturedTable,
+        early: Span,
+    ) -> Result<(), WorkError> {
+        let table = &mut self.tables[index];
+        let Some(counted) = parts.counted.as_ref().filter(|_| table.way == ReadingWay::ByDifference) else {
+            return Ok(());
+        };
+        EarlierStreams::new(parts, captured, table.replaced, &self.begun).pass_on_spans(counted, early).await?;
+        table.early_from = Some(early.from);
+        Ok(())
+    }
+
     /// Publishes the differences, and closes the gaps of the snapshot's tables. The log goes on at this position, before which all lies
     /// that was committed by `at_ms`. Gives for each table how it is read beside the log, if it is.
     pub async fn finish(
@@ -116,17 +138,20 @@ impl RowPublishing {
             }
         }
         let mq_from = &mq_from;
-        let end = |ReadTable { way, is_beside_log, replaced, mut stream, .. }: ReadTable| async move {
+        let end = |ReadTable { way, is_beside_log, replaced, mut stream, early_from, .. }: ReadTable| async move {
             let from = if is_beside_log { READING_END } else { stream.settle().await };
-            stream.cover(Span::new(from, position), at_ms).await;
+            let to = early_from.unwrap_or(position);
+            stream.cover(Span::new(from, to), if to == position { at_ms } else { 0 }).await;
             match way {
                 ReadingWay::Parked => None,
                 ReadingWay::Anew if is_beside_log => {
                     Some(PendingStage::Publishing(ChunkProgress::at(position, mq_from.clone())))
                 }
-                ReadingWay::ByDifference if is_beside_log => {
-                    Some(PendingStage::Comparing { replaced, log_from: position })
-                }
+                ReadingWay::ByDifference if is_beside_log => Some(PendingStage::Comparing {
+                    replaced,
+                    log_from: position,
+                    keeps_early_changes: early_from.is_some(),
+                }),
                 ReadingWay::Anew | ReadingWay::ByDifference => {
                     stream.cover(CLOSING_SPAN, at_ms).await;
                     None

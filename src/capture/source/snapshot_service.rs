@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_model::position::Position;
+use holdfast_model::position::{Position, Span};
 use holdfast_runtime::clock::timer_instant;
 use tracing::{info, warn};
 
@@ -31,6 +31,7 @@ use super::state::SourceWork;
 use crate::blocking_error::WorkError;
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::pending::{PendingReading, PendingStage};
+use crate::checkpoint::resume::decode_alike;
 use crate::checkpoint::{Checkpoint, DefinedTable, Generations, JoinRuns, LogCheckpoint, Resume, Stage, TableReading};
 use crate::interface::{SnapshotPurpose, SourceSession};
 use crate::position::without_time;
@@ -56,7 +57,7 @@ pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError
     park_misfits(&worker.parts, &mut *session, &all).await?;
     let log = if worker.parts.source.snapshot {
         clear_indexes(&worker.parts, &JoinRuns::new(), false).await;
-        read_tables(worker, session, before, &all).await?
+        read_tables(worker, session, before, &all, None).await?
     } else {
         save_checkpoint(worker, before.clone()).await?;
         start_at_log_end(&worker.parts, &mut *session, &before).await?
@@ -142,7 +143,8 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     let (Stage::Log(mut log) | Stage::FailingOver { mut log, .. }) = checkpoint.stage.clone() else {
         return Ok(SourceWork::LoadCheckpoint);
     };
-    let (Refresh { tables, reason }, parts) = (refresh, worker.parts.clone());
+    let Refresh { tables, reason, skips_log } = refresh;
+    let parts = worker.parts.clone();
     let named = with_relatives(&parts.tables, |captured| tables.contains(&captured.table.name));
     if parts.clock.now_ms() < worker.refresh_after_ms && named.iter().any(|captured| parts.needs_snapshot(captured)) {
         return Err(WorkError::Failed(format!(
@@ -175,20 +177,30 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     clear_indexes(&parts, &log.joins, had_indexes).await;
     meant.iter().for_each(|it| parts.known.change(&it.table.name, |table| table.wants_reading = None));
     let mq_from = retraction_service::mq_ends(&parts).await?;
-    let (read, now_ms) = (read_tables(worker, session, before, &meant).await, parts.clock.now_ms());
+    let needs_log =
+        meant.len() < parts.tables.len() || meant.iter().any(|captured| needs_each_change(&parts, captured));
+    let continued = Some(&log).filter(|_| is_same_log && !skips_log && needs_log);
+    let read = read_tables(worker, session, before, &meant, continued).await;
+    let now_ms = parts.clock.now_ms();
     // The time spent waiting for partitions has cost the database nothing.
     let busy_ms = now_ms - read.as_ref().map_or(begun_ms, |read| read.at_ms.max(begun_ms));
     if meant.iter().any(|captured| parts.needs_snapshot(captured)) {
         worker.refresh_after_ms = now_ms + busy_ms * REFRESH_PAUSES;
     }
     let read = read?;
-    log.joins.extend(read.joins.clone());
-    let log = match meant.len() == parts.tables.len() {
-        true => LogCheckpoint { mq_from, resume: Resume { is_promoted, ..read.resume }, ..read },
-        false => LogCheckpoint { resume: log.resume.with_tables_of(&read.resume, is_meant), ..log },
+    let log = if continued.is_some() {
+        log.joins.extend(read.joins);
+        LogCheckpoint { resume: log.resume.with_tables_of(&read.resume, is_meant), ..log }
+    } else {
+        LogCheckpoint { mq_from, resume: Resume { is_promoted, ..read.resume }, ..read }
     };
     info!(source = parts.source.name, "the tables are followed again");
     continue_in_log(worker, Some(server), log).await
+}
+
+/// No reading corrects a row that is purged before the reading has it. So its last change must come from the log.
+fn needs_each_change(parts: &CaptureParts, captured: &CapturedTable) -> bool {
+    captured.table.history.archives() && !parts.needs_snapshot(captured)
 }
 
 /// A join needs both its sides from one snapshot. The log's changes of a parent are skipped up to its snapshot, so its other
@@ -260,11 +272,13 @@ pub async fn save_checkpoint(worker: &mut SourceWorker, checkpoint: Checkpoint) 
 }
 
 /// Begins the readings of these `[[table]]`s, all as of one place in the log. Gives that place.
+/// `continued`: the checkpoint from which the log goes on, unless it begins at that place.
 async fn read_tables(
     worker: &mut SourceWorker,
     session: Box<dyn SourceSession>,
     before: Checkpoint,
     captured: &[CapturedTable],
+    continued: Option<&LogCheckpoint>,
 ) -> Result<LogCheckpoint, WorkError> {
     let parts = &worker.parts.clone();
     let mut wanted = Vec::from_iter(captured.iter().cloned().enumerate().filter(|(_, it)| !parts.is_parked(it)));
@@ -272,15 +286,12 @@ async fn read_tables(
     wanted.sort_by_key(|(_, captured)| !parts.needs_snapshot(captured));
     let (indexes, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
     let with_rows = &wanted[..wanted.partition_point(|captured| parts.needs_snapshot(captured))];
-    let followed = if let Stage::Log(log) = &before.stage { Some((log.position, log.at_ms)) } else { None };
-    let (followed_to, followed_ms) = followed.unwrap_or_default();
-    let purpose = match with_rows.is_empty() && captured.len() < parts.tables.len() {
-        true => SnapshotPurpose::Definitions,
-        false => SnapshotPurpose::Reading,
-    };
+    let followed_to = if let Stage::Log(log) = &before.stage { log.position } else { Position::ZERO };
+    let without_rows = continued.filter(|_| with_rows.is_empty());
+    let purpose = if without_rows.is_some() { SnapshotPurpose::Definitions } else { SnapshotPurpose::Reading };
     // Commits may lie behind a place that has waited for none.
-    let watermark =
-        || if purpose == SnapshotPurpose::Definitions { followed_ms } else { watermark_ms(parts, &*session) };
+    let watermark = || without_rows.map_or_else(|| watermark_ms(parts, &*session), |log| log.at_ms);
+    let case = session.name_case();
     let mut reading = RowPublishing::begin(worker, before, captured, watermark()).await?;
     let begun_ms = parts.clock.now_ms();
     let at_ms = watermark();
@@ -295,6 +306,11 @@ async fn read_tables(
     check_still_readable(worker, captured).await?;
     // On an idle server, heartbeats have moved the log's follower past the snapshot's place. It goes on from there.
     let to = if without_time(followed_to) == position { followed_to } else { position };
+    for (index, captured) in captured.iter().enumerate().filter(|(_, it)| needs_each_change(parts, it)) {
+        if let Some(log) = continued.filter(|log| decode_alike(captured, &log.resume, &resume, case)) {
+            reading.keep_early_changes(parts, index, captured, Span::new(log.position.min(to), to)).await?;
+        }
+    }
     for (captured, stage) in captured.iter().zip(reading.finish(parts, to, at_ms).await?) {
         match stage {
             Some(stage) => note_pending(parts, captured, begun_ms, stage),

@@ -250,13 +250,14 @@ impl SourceWorker {
                 }
                 None => Ok(SourceWork::LoadCheckpoint),
             },
-            SourceWork::Follow => self.follow().await.map_err(|error| self.read_again_if_possible(error)),
-            SourceWork::FailOver => {
-                server_failover_service::fail_over(self).await.map_err(|error| self.read_again_if_possible(error))
-            }
+            SourceWork::Follow => self.follow().await,
+            SourceWork::FailOver => server_failover_service::fail_over(self).await,
             SourceWork::Skip(skipped) => self.skip(skipped).await,
         };
-        match result {
+        let reads_log = matches!(work, SourceWork::Follow | SourceWork::FailOver);
+        let mut skips_log =
+            matches!(&result, Err(WorkError::Blocked(error) | WorkError::TruncatedLog(error)) if error.is_of_log());
+        match result.map_err(|error| if reads_log { self.read_again_if_possible(error) } else { error }) {
             Err(WorkError::Blocked(BlockingError {
                 kind: BlockingErrorKind::Refresh { mut tables },
                 reason,
@@ -267,8 +268,9 @@ impl SourceWorker {
                 let cause = place.map(|place| (place, tables.clone()));
                 if cause.is_some() && std::mem::replace(&mut self.refreshed_for, cause.clone()) == cause {
                     tables = self.parts.tables.iter().map(|captured| captured.table.name.clone()).collect();
+                    skips_log = true;
                 }
-                self.refresh = Some(Refresh { tables, reason });
+                self.refresh = Some(Refresh { tables, reason, skips_log });
                 Ok(SourceWork::Refresh)
             }
             Err(WorkError::Blocked(error)) => {

@@ -239,3 +239,25 @@ def a_partition_of_archived_rows_is_dropped_without_a_reading_and_any_other_with
         shop.run("insert into archive table orders_old; drop table orders_old")
     shop.run("""drop table orders_new; create table orders_next partition of orders default;
         alter table orders_next replica identity full""")
+
+
+@case(BY_TIME)
+def the_last_update_of_a_dropped_partition_counts(shop: Shop) -> None:
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = "(table orders union all table archive) as both_tables"
+    shop.start()
+    with shop.without_reread(), shop.killed():
+        shop.run("update orders set amount = 19 where id = 900")
+        shop.run("insert into archive table orders_old; drop table orders_old")
+
+
+@case(BY_TIME)
+def the_last_update_of_a_purged_row_counts_though_its_table_is_read_again(shop: Shop) -> None:
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = "(table orders union all table archive) as both_tables"
+    shop.start()
+    with shop.killed():
+        shop.run("update orders set amount = 19 where id = 900")
+        shop.run("insert into archive table orders_old; delete from orders_old")
+        shop.run("""drop table orders_new; create table orders_next partition of orders default;
+            alter table orders_next replica identity full""")

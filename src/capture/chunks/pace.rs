@@ -8,6 +8,8 @@ use crate::settings::Settings;
 
 /// For one chunk's transaction. Several times as long still holds up no migration.
 const TARGET: Duration = Duration::from_millis(300);
+/// Over a slow link, round trips alone outlast `TARGET`, and fewer rows would not help. A chunk then takes so many times as long as its setup.
+const SETUP_FACTOR: u32 = 2;
 const FIRST_ROWS: u64 = 1_000;
 const LEAST_ROWS: u64 = 16;
 const MOST_GROWTH: f64 = 4.0;
@@ -24,6 +26,8 @@ pub struct MeasuredChunk {
     pub rows: u64,
     pub bytes: usize,
     pub took: Duration,
+    /// To begin its transaction. It is no part of `took`.
+    pub setup: Duration,
 }
 
 #[derive(Debug)]
@@ -34,6 +38,7 @@ pub struct ChunkPace {
     most_bytes: usize,
     /// For a row.
     best_seconds: f64,
+    last_setup: Duration,
 }
 
 impl ChunkPace {
@@ -41,7 +46,7 @@ impl ChunkPace {
         let most_rows = most_rows.min(settings.batch_rows as u64 * MOST_BATCHES).max(LEAST_ROWS);
         let first = FIRST_ROWS.min(settings.batch_rows as u64).clamp(LEAST_ROWS, most_rows);
         let most_bytes = settings.batch_bytes.bytes() * MOST_BYTES_IN_BATCHES;
-        Self { rows: Some(first), most_rows, most_bytes, best_seconds: f64::MAX }
+        Self { rows: Some(first), most_rows, most_bytes, best_seconds: f64::MAX, last_setup: Duration::MAX }
     }
 
     pub fn rows(&self) -> Option<u64> {
@@ -55,7 +60,9 @@ impl ChunkPace {
 
     /// Gives the time to rest.
     pub fn on_read(&mut self, chunk: MeasuredChunk) -> Duration {
-        let by_time = TARGET.as_secs_f64() / chunk.took.as_secs_f64();
+        // One setup may have waited for a lock.
+        let setup = chunk.setup.min(std::mem::replace(&mut self.last_setup, chunk.setup));
+        let by_time = TARGET.max(setup * SETUP_FACTOR).as_secs_f64() / chunk.took.as_secs_f64();
         let by_size = self.most_bytes as f64 / chunk.bytes as f64;
         let rows = chunk.rows as f64 * by_time.min(by_size).min(MOST_GROWTH);
         self.rows = Some((rows as u64).clamp(LEAST_ROWS, self.most_rows));
@@ -84,6 +91,7 @@ mod tests {
             rows,
             bytes: rows as usize * row_bytes,
             took: Duration::from_micros(rows * micros_a_row),
+            setup: Duration::ZERO,
         })
     }
 
@@ -94,6 +102,17 @@ mod tests {
             (0..8).for_each(|_| assert_eq!(read(&mut pace, micros_a_row, row_bytes), Duration::ZERO));
             assert!(pace.rows().is_some_and(|found| found.abs_diff(rows) <= 1), "{pace:?}");
         }
+    }
+
+    #[test]
+    fn chunks_stay_large_over_a_link_whose_round_trips_take_longer_than_a_chunk_should() {
+        let mut pace = ChunkPace::new(&Settings::defaults(), u64::MAX);
+        let setup = Duration::from_millis(500);
+        for _ in 0..20 {
+            let rows = pace.rows().expect("it is read in ranges");
+            pace.on_read(MeasuredChunk { rows, bytes: 1, took: setup + Duration::from_micros(rows * 10), setup });
+        }
+        assert!(pace.rows().is_some_and(|rows| (45_000..=50_000).contains(&rows)), "{pace:?}");
     }
 
     #[test]

@@ -256,6 +256,7 @@ impl<'a> ChunkedSnapshot<'a> {
     async fn read_chunk(&mut self, chunks: &mut dyn SourceChunks) -> Result<ChunkOutcome, SnapshotFailure> {
         let ChunkedTable { parts, captured, .. } = self.table;
         let turn = self.idle(parts.beside.chunk_turn.acquire()).await?;
+        let asked = timer_instant();
         let ChunkStart { seen, order, estimated_rows } = chunks.begin().await?;
         if !seen.include(self.taken_back_to) {
             return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()).into());
@@ -276,7 +277,12 @@ impl<'a> ChunkedSnapshot<'a> {
         }
         let mut held = HeldChunk { buffer, parts: Vec::new(), bytes: 0, most_bytes: self.pace.byte_limit() };
         let end = chunks.read(&range, &mut held).await?;
-        let measured = MeasuredChunk { rows: held.buffer.fetched(), bytes: held.bytes, took: begun.elapsed() };
+        let measured = MeasuredChunk {
+            rows: held.buffer.fetched(),
+            bytes: held.bytes,
+            took: begun.elapsed(),
+            setup: begun - asked,
+        };
         drop(turn);
         let outcome = self.use_held(chunks, held, &seen, end, measured).await?;
         self.consumer.note_chunk(measured.took, estimated_rows);

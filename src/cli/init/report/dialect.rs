@@ -17,7 +17,7 @@ use sqlparser::ast::{
 
 use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
-use super::quotients::RoundedQuotients;
+use super::quotients::{RoundedQuotients, coarsely_rounded};
 use super::source_types::SourceTypes;
 use super::syntax::{
     as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, selected_value, selects, text,
@@ -31,13 +31,18 @@ struct Rewriter<'a> {
     scope: &'a ReportScope<'a>,
     server: SourceKind,
     remarks: &'a mut Vec<String>,
+    /// As in `RoundedQuotients`.
+    rounded: Option<Expr>,
 }
 
 /// Its names are still the database's.
 pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut Vec<String>) -> Result<Query, String> {
     let mut query = report.query.clone();
     remarks.extend(unchecked::remark(report, scope));
-    query.visit(&mut Rewriter { scope, server: report.server, remarks }).break_value().map_or(Ok(query), Err)
+    query
+        .visit(&mut Rewriter { scope, server: report.server, remarks, rounded: None })
+        .break_value()
+        .map_or(Ok(query), Err)
 }
 
 impl VisitorMut for Rewriter<'_> {
@@ -127,10 +132,16 @@ impl Rewriter<'_> {
         let types = SourceTypes { scope: self.scope, server: self.server };
         types.refusal(expr).map_or(Ok(()), Err)?;
         self.remarks.extend(types.remark(expr));
-        self.remarks.extend(RoundedQuotients { scope: self.scope, server: self.server }.remark(expr));
+        let quotients = RoundedQuotients { scope: self.scope, server: self.server, rounded: self.rounded.as_ref() };
+        self.remarks.extend(quotients.remark(expr));
+        // An argument is visited right after its call.
+        if !matches!(expr, Expr::Nested(_)) {
+            self.rounded = coarsely_rounded(expr).cloned();
+        }
         self.remarks.extend(times::fraction_remark(expr, self.scope, self.server));
         self.remarks.extend(times::clock_change_remark(expr, self.scope));
         if self.server != SourceKind::Postgres {
+            times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
             times::zero_date_to_null(expr, self.scope)?;
             let refusal =
                 times::digits_refusal(expr, self.scope).or_else(|| times::zone_refusal(expr, self.scope, self.server));
@@ -143,6 +154,7 @@ impl Rewriter<'_> {
         }
         json::refusal(expr).or_else(|| times::printed_refusal(expr, self.scope)).map_or(Ok(()), Err)?;
         times::cut_constants_to_dates(expr, self.scope);
+        times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
         times::zone_refusal(expr, self.scope, self.server).map_or(Ok(()), Err)?;
         self.remarks.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)
@@ -170,17 +182,14 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Of a column, if it ignores case.
+    /// Of a column, unless it compares bytes.
     fn collation(&mut self, name: &Expr) -> Option<Collation> {
         let found = *self.scope.columns(name).first().filter(|_| self.scope.kind(name) == Some(ValueKind::Text))?;
         let (column, name) =
             self.scope.tables[found.table].collations.iter().find(|(column, _)| *column == found.column.name)?;
-        if name.ends_with("_bin") {
-            return None;
-        }
         let unknown =
             |_: &_| self.remarks.push(format!("'{column}' is compared by its bytes, since holdfast lacks {name}"));
-        name.parse::<Collation>().inspect_err(unknown).ok()
+        name.parse::<Collation>().inspect_err(unknown).ok().filter(|collation| !collation.is_bytes())
     }
 
     fn of_postgres(&mut self, expr: &Expr) -> Option<Expr> {

@@ -4,13 +4,14 @@
 
 use std::ops::ControlFlow;
 
+use holdfast_capture::source_settings::SourceKind;
 use holdfast_model::schema::ColumnType;
 use sqlparser::ast::{
     BinaryOperator, DataType, Expr, Select, SelectItem, TableFactor, TimezoneInfo, TypedString, Value, Visit, Visitor,
 };
 
 use super::subqueries::SubqueryValues;
-use super::syntax::{as_call, as_column, as_value, bare};
+use super::syntax::{any_part, as_call, as_column, as_value, bare, is_interval};
 use super::{OwnNames, ReadTable, Report, named_table};
 use crate::init::survey::{SourceType, SurveyedColumn};
 
@@ -97,6 +98,7 @@ struct ValueOrigin<'e> {
 pub struct ReportScope<'a> {
     pub tables: &'a [ReadTable],
     pub names: OwnNames,
+    server: SourceKind,
     /// A table's alias or name, and its place.
     qualifiers: Vec<(String, usize)>,
     /// Of selected values.
@@ -142,6 +144,7 @@ impl<'a> ReportScope<'a> {
         let mut scope = Self {
             tables,
             names: OwnNames::new(tables),
+            server: report.server,
             qualifiers: Vec::new(),
             aliases: Vec::new(),
             subqueries: SubqueryValues::new(&report.query),
@@ -201,6 +204,9 @@ impl<'a> ReportScope<'a> {
                 match [left, right].map(|side| self.kind_within(side, aliases)) {
                     [Some(ValueKind::Date), Some(ValueKind::Date)] => Some(ValueKind::Int),
                     [Some(left), Some(right)] => Some(left.max(right)),
+                    [Some(ValueKind::Date), None] | [None, Some(ValueKind::Date)] => {
+                        any_part(expr, is_interval).then_some(ValueKind::Timestamp)
+                    }
                     [Some(one), None] | [None, Some(one)] => Some(one).filter(|one| !one.is_whole()),
                     [None, None] => None,
                 }
@@ -213,8 +219,13 @@ impl<'a> ReportScope<'a> {
     }
 
     fn widest<'e>(&self, all: impl Iterator<Item = &'e Expr>, aliases: usize) -> Option<ValueKind> {
-        let values = all.filter(|expr| !matches!(bare(expr), Expr::Value(value) if value.value == Value::Null));
-        values.map(|expr| self.kind_within(expr, aliases)).collect::<Option<Vec<_>>>()?.into_iter().max()
+        let mut values = Vec::from_iter(all.filter(|expr| as_value(expr) != Some(&Value::Null)));
+        // In PostgreSQL a quoted constant takes the type of the others.
+        let is_quoted = |expr: &&Expr| matches!(as_value(expr), Some(Value::SingleQuotedString(_)));
+        if self.server == SourceKind::Postgres && !values.iter().all(is_quoted) {
+            values.retain(|expr| !is_quoted(expr));
+        }
+        values.into_iter().map(|expr| self.kind_within(expr, aliases)).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
     fn kind_of_name(&self, expr: &Expr, aliases: usize) -> Option<ValueKind> {

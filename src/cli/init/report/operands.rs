@@ -47,6 +47,15 @@ pub fn compared(expr: &Expr) -> Vec<&Expr> {
     [ordered(expr), equated(expr)].concat()
 }
 
+/// Those of which it gives one.
+pub fn chosen_from(expr: &Expr) -> Vec<&Expr> {
+    if let Expr::Case { conditions, else_result, .. } = expr {
+        return conditions.iter().map(|when| &when.result).chain(else_result.as_deref()).collect();
+    }
+    let branches = arguments_of(expr, &["if"]).into_iter().skip(1);
+    branches.chain(arguments_of(expr, &["coalesce", "ifnull", "greatest", "least"])).collect()
+}
+
 /// None, unless it calls one of these functions.
 pub fn arguments_of<'e>(expr: &'e Expr, functions: &[&str]) -> Vec<&'e Expr> {
     as_call(expr).filter(|call| functions.contains(&call.name.as_str())).map_or(Vec::new(), |call| call.arguments)

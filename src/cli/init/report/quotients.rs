@@ -11,6 +11,7 @@ use super::operands::arguments_of;
 use super::syntax::{as_call, as_column, as_number, bare};
 
 /// MySQL gives a quotient four more digits than its dividend has.
+const MYSQL_QUOTIENT_DIGITS: i64 = 4;
 const MYSQL_QUOTIENT_SCALE: f64 = 10_000.0;
 /// A change in the last digit of their first argument may change their value by a whole step.
 const STEPS: [&str; 7] = ["floor", "ceil", "ceiling", "round", "trunc", "truncate", "mod"];
@@ -18,6 +19,8 @@ const STEPS: [&str; 7] = ["floor", "ceil", "ceiling", "round", "trunc", "truncat
 pub struct RoundedQuotients<'a> {
     pub scope: &'a ReportScope<'a>,
     pub server: SourceKind,
+    /// The last value that was `coarsely_rounded`.
+    pub rounded: Option<&'a Expr>,
 }
 
 /// The quotients that a value is made of.
@@ -62,16 +65,27 @@ fn stepped(expr: &Expr) -> Vec<&Expr> {
     }
 }
 
+/// The digits that it rounds to, if it is a call of `round`.
+fn rounded_digits(expr: &Expr) -> Option<i64> {
+    let call = as_call(expr).filter(|call| call.name == "round")?;
+    call.arguments.get(1).map_or(Some(0), |digits| as_number(digits)?.parse().ok())
+}
+
 /// A measure leaves that to whoever shows the value.
-fn rounds_total_to_cents(expr: &Expr) -> bool {
-    let digits = as_call(expr).filter(|call| call.name == "round").and_then(|call| as_number(call.arguments.get(1)?));
-    has_aggregate(expr) && digits.and_then(|it| it.parse::<i64>().ok()).is_some_and(|digits| digits >= CENT_DIGITS)
+pub fn rounds_total_to_cents(expr: &Expr) -> bool {
+    has_aggregate(expr) && rounded_digits(expr).is_some_and(|digits| digits >= CENT_DIGITS)
+}
+
+/// What it rounds to no more digits than each of MySQL's quotients has.
+pub fn coarsely_rounded(expr: &Expr) -> Option<&Expr> {
+    rounded_digits(expr).filter(|digits| *digits <= MYSQL_QUOTIENT_DIGITS)?;
+    arguments_of(expr, &["round"]).into_iter().next().map(bare)
 }
 
 impl<'a> RoundedQuotients<'a> {
     /// What the user must know of this part of the report.
     pub fn remark(&self, expr: &Expr) -> Option<String> {
-        if self.is_rounded_in_each_row(expr) {
+        if self.is_rounded_in_each_row(expr) && self.rounded != Some(bare(expr)) {
             return Some(format!(
                 "{expr} keeps 16 digits after the point. The database may round it in each row, and then its sums \
                  differ, unless it is within round(…, 4)"
@@ -82,12 +96,25 @@ impl<'a> RoundedQuotients<'a> {
                 "the database rounds {quotient} when its subquery gives it, and holdfast keeps 16 digits; write round(…, 4) around it"
             ));
         }
-        let mut operands = stepped(expr).into_iter().filter(|_| !rounds_total_to_cents(expr));
-        let quotient = operands.find_map(|operand| self.used_in(operand, MOST_ALIASES).computed_with)?;
+        let quotient = stepped(expr).into_iter().find_map(|operand| self.deciding(expr, operand))?;
         Some(format!(
             "{expr} may differ, since the database rounds {quotient} before it goes on; divide last, or round the \
              quotient yourself"
         ))
+    }
+
+    /// The quotient in an operand whose rounding may change what the step gives.
+    fn deciding<'e>(&self, step: &Expr, operand: &'e Expr) -> Option<&'e Expr>
+    where
+        'a: 'e,
+    {
+        let used = self.used_in(operand, MOST_ALIASES);
+        // MySQL's have so few digits that they also reach a step by themselves, and matter for cents.
+        let is_short = self.server != SourceKind::Postgres;
+        match rounds_total_to_cents(step) {
+            true => used.computed_with.filter(|quotient| is_short && has_aggregate(quotient)),
+            false => used.computed_with.or(used.plain.filter(|_| is_short && coarsely_rounded(step).is_none())),
+        }
     }
 
     /// MySQL stores a subquery's values with the digits that their types have.

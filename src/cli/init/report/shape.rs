@@ -2,11 +2,14 @@
 //!
 //! Invariant: a flag beats a guess, and each guess says what it rests on.
 
-use sqlparser::ast::{Cte, DataType, Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, TableFactor, Value};
+use sqlparser::ast::{
+    Cte, DataType, ExactNumberInfo, Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, TableFactor, Value,
+};
 
-use super::formula::{ValueFormula, adds_up, has_aggregate};
+use super::formula::{CENT_DIGITS, ValueFormula, adds_up, has_aggregate};
 use super::kinds::{ReportScope, ValueKind};
 use super::nulls::RequiredTables;
+use super::quotients::rounds_total_to_cents;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select};
 use super::{ReadTable, Report, dialect, times};
 use crate::ingest_file::listed;
@@ -377,6 +380,7 @@ impl<'a> ReportShape<'a> {
         self.remarks.extend(null_remarks);
         if let Some(values) = columns.iter().map(value).collect::<Option<_>>().filter(|_| can_ungroup) {
             (self.form, self.values) = (RowsForm::Ungrouped, values);
+            self.remarks.extend(self.unrounded());
             return Ok(());
         }
         let sum = |column| ReportValue { column, formula: ValueFormula::of_all("sum", Some(place_name(column))) };
@@ -390,6 +394,24 @@ impl<'a> ReportShape<'a> {
             );
         }
         Ok(())
+    }
+
+    /// Names the values whose rounding a measure leaves out.
+    fn unrounded(&self) -> Option<String> {
+        let to_cents = |part: &Expr| {
+            let is_cast = matches!(part, Expr::Cast { data_type: DataType::Decimal(digits) | DataType::Numeric(digits), .. }
+                if matches!(digits, ExactNumberInfo::PrecisionAndScale(_, CENT_DIGITS..)));
+            rounds_total_to_cents(part) || is_cast && has_aggregate(part)
+        };
+        let columns = self.values.iter().map(|value| &self.columns[value.column]);
+        let rounded = columns.filter(|column| adds_up(&column.expr) && any_part(&column.expr, to_cents));
+        let names = Vec::from_iter(rounded.map(|column| &column.written));
+        (!names.is_empty()).then(|| {
+            format!(
+                "the dashboard adds {} up before it rounds. So a total may differ by cents from the sum of the query's rounded rows",
+                listed(&names)
+            )
+        })
     }
 
     /// Names the values that the dashboard lacks.

@@ -113,6 +113,10 @@ pub fn any_part(expr: &Expr, is_it: impl Fn(&Expr) -> bool) -> bool {
         .is_break()
 }
 
+pub fn is_interval(expr: &Expr) -> bool {
+    matches!(expr, Expr::Interval(_) | Expr::Cast { data_type: DataType::Interval { .. }, .. })
+}
+
 pub fn is_constant(expr: &Expr) -> bool {
     !any_part(expr, |part| as_column(part).is_some())
 }

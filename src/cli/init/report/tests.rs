@@ -459,6 +459,62 @@ fn an_average_that_a_subquery_of_mysql_gives_is_named_unless_it_is_rounded() {
 }
 
 #[test]
+fn a_constant_is_cut_to_a_date_only_where_postgresql_makes_one_of_it() {
+    let late = "'2026-07-01 23:59:59'";
+    for time in ["paid_at::date + interval '14 days'", "paid_at::date - '1 month'::interval"] {
+        assert_has(&sales_where(&format!("{time} < {late}")), &[late, "!error"]);
+    }
+    for condition in [
+        format!("paid_at::date + 14 < {late}"),
+        format!("coalesce(paid_at::date, '2099-01-01') < {late}"),
+        format!("paid_at::date between {late} and timestamp '2026-07-03 00:00'"),
+    ] {
+        assert_has(&sales_where(&condition), &["'2026-07-01'", "!23:59", "!error"]);
+    }
+}
+
+#[test]
+fn a_fraction_of_a_second_that_the_database_would_round_is_refused_or_named() {
+    assert_has(&sales_where("seen_at <= '2026-07-01 23:59:59.9999999'"), &["at most 6 digits"]);
+    assert_has(&sales_where("seen_at <= '2026-07-01 23:59:59.999999'"), &["!error"]);
+    let is_named = |time: &str| {
+        defined_for(SourceKind::Mysql, &sales_where(&format!("cast({time} as datetime) < paid_at")))
+            .contains("own rules")
+    };
+    assert_eq!(["seen_at", "'2026-07-01 23:59:59.999'", "paid_at"].map(is_named), [true, true, false]);
+}
+
+#[test]
+fn a_choice_that_mysql_makes_a_text_of_and_hours_after_a_date_are_named() {
+    let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
+    assert!(of("ifnull(paid_at, '2099-01-01') <= '2026-07-01'").contains("by its own rules"));
+    assert!(!of("ifnull(note, 'web') = 'web'").contains("by its own rules"));
+    assert_has(&sales_where("paid_at::date + interval '24 hours' < '2026-03-30'"), &["an hour longer or shorter"]);
+    assert_has(&sales_where("paid_at::date + interval '1 month' < '2026-03-30'"), &["!an hour longer", "!error"]);
+    assert_has(&sales_where("seen_at > timestamp '2026-07-01 12:00' at time zone 'Asia/Tokyo'"), &["with its offset"]);
+}
+
+#[test]
+fn a_quotient_that_mysql_compares_is_named_and_one_that_the_report_rounds_is_not() {
+    let of = |amount: &str, condition: &str| {
+        let sql = format!("select seller_id, date(paid_at), {amount} from orders group by 1, 2 having {condition}");
+        defined_for(SourceKind::Mysql, &sql)
+    };
+    assert!(of("sum(total)", "avg(cents) >= 2.6667").contains("before it goes on"));
+    let rounded = of("sum(round(total / 1.19, 4))", "round(avg(cents), 4) >= 2.6667");
+    assert!(rounded.contains("[measure.revenue]") && !rounded.contains("the database rounds"), "{rounded}");
+    assert!(!rounded.contains("may round it"), "{rounded}");
+    assert!(of("sum(round(total / 1.19, 4) + total / 1.19)", "sum(id) > 0").contains("may round it"));
+}
+
+#[test]
+fn a_rounding_that_the_dashboard_leaves_out_is_named() {
+    let of = |amount: &str| format!("select seller_id, date(paid_at), {amount} as net from orders group by 1, 2");
+    assert_has(&of("round(sum(total * 0.19), 2)"), &["adds 'net' up before it rounds"]);
+    assert_has(&of("sum(round(total * 0.19, 2))"), &["!error", "!before it rounds"]);
+}
+
+#[test]
 fn the_concat_of_postgresql_skips_nulls() {
     assert_has("select seller_id, paid_at, total from orders where concat(id, total) <> ''", &["concat_ws('', "]);
 }

@@ -13,12 +13,13 @@ use sqlparser::ast::{
 
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
-use super::operands::{arguments_of, compared};
-use super::syntax::{as_column, as_number, as_text, bare, call};
+use super::operands::{arguments_of, chosen_from, compared};
+use super::syntax::{any_part, as_column, as_number, as_text, as_value, bare, call, is_constant, is_interval};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
 const DATE_LENGTH: usize = "2026-01-01".len();
+const SECOND_DIGITS: usize = 6;
 /// Functions of a time of day, or of the hours between two times.
 const BY_THE_CLOCK: [&str; 8] =
     ["hour", "time", "timestampdiff", "timestampadd", "timediff", "date_add", "date_sub", "convert_tz"];
@@ -36,9 +37,12 @@ pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), Str
     }
     match scope.has_zone(timestamp) {
         Some(true) => Ok(()),
+        Some(false) if is_constant(timestamp) => {
+            Err(format!("in place of {expr}, write the time with its offset, as in timestamptz '2026-07-01 12:00+02'"))
+        }
         Some(false) => Err(format!(
             "{timestamp} has no zone, so {expr} gives it one, and its day is then that of the session. Name both zones, \
-             as in {timestamp} at time zone 'UTC' at time zone 'Europe/Berlin'"
+             first that of the stored times and then that of your days, as in {timestamp} at time zone 'UTC' at time zone 'Europe/Berlin'"
         )),
         None => Err(format!("in {expr}, cast {timestamp} to timestamptz or to timestamp, so that its type is known")),
     }
@@ -64,7 +68,11 @@ fn typed_constants<'e>(expr: &'e Expr, scope: &ReportScope<'_>) -> Option<(&'e E
             return scope.kind(expr).filter(|kind| kind.is_time()).map(|_| (expr, vec![&typed.value]));
         }
         Expr::Cast { expr: value, .. } => vec![expr, value],
-        _ => [compared(expr), arguments_of(expr, &["coalesce", "greatest", "least"])].concat(),
+        // It is two comparisons, so one bound gives the other no type.
+        Expr::Between { expr: value, .. } if as_value(value).is_none() => {
+            [&**value].into_iter().chain(compared(expr).into_iter().filter(|it| as_value(it).is_some())).collect()
+        }
+        _ => [compared(expr), chosen_from(expr)].concat(),
     };
     let times = operands.iter().filter(|operand| scope.kind(operand).is_some_and(ValueKind::is_time));
     let constant = |operand: &&'e Expr| if let Expr::Value(value) = bare(operand) { Some(value) } else { None };
@@ -98,6 +106,17 @@ pub fn zone_refusal(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind) ->
         .then(|| format!("in {expr}, the database may ignore the zone of '{constant}'. Leave it out"))
 }
 
+/// PostgreSQL rounds further digits, perhaps up to the next day.
+pub fn nanoseconds_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
+    let is_too_fine = |text: &String| {
+        let fraction = after_date(text).and_then(|rest| rest.split_once('.')).map_or("", |(_, fraction)| fraction);
+        fraction.bytes().take_while(u8::is_ascii_digit).count() > SECOND_DIGITS
+    };
+    let constants = typed_constants(expr, scope)?.1.into_iter();
+    let constant = constants.filter_map(|constant| constant.value.clone().into_string()).find(is_too_fine)?;
+    Some(format!("the database may round '{constant}'. Write at most {SECOND_DIGITS} digits after the point"))
+}
+
 /// Of PostgreSQL, which prints times and bools otherwise than holdfast does.
 pub fn printed_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
     let joined = arguments_of(expr, &["concat", "concat_ws"]);
@@ -128,19 +147,33 @@ pub fn fraction_remark(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind)
     has_fraction.then(|| format!("{expr} gives whole seconds. The database keeps their fractions"))
 }
 
+/// Has it a span in units shorter than a day?
+fn counts_hours(expr: &Expr) -> bool {
+    let is_short = |span: &Expr| {
+        let text = span.to_string().to_lowercase();
+        let mut words = text.split(|letter: char| !letter.is_alphabetic());
+        text.replace("::", "").contains(':')
+            || words
+                .any(|word| word == "m" || word == "s" || ["h", "mi", "sec"].iter().any(|unit| word.starts_with(unit)))
+    };
+    any_part(expr, |part| is_interval(part) && is_short(part))
+        || !arguments_of(expr, &["timestampdiff", "timestampadd"]).is_empty()
+}
+
 /// holdfast keeps a time without a zone as an instant. So it has none in an hour that clocks skip, and counts real hours.
 pub fn clock_change_remark(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
     let is_hours = |field: &DateTimeField| matches!(field, DateTimeField::Hour | DateTimeField::Epoch);
     let times: Vec<&Expr> = match expr {
         Expr::Extract { field, expr, .. } if is_hours(field) => vec![expr],
         Expr::Cast { expr, data_type: DataType::Time(..), .. } => vec![expr],
-        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, .. } => vec![left],
+        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } => vec![left, right],
         Expr::AtTimeZone { timestamp, .. } => vec![timestamp],
         _ => arguments_of(expr, &BY_THE_CLOCK),
     };
     let is_local = |time: &&Expr| scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true);
+    let date = times.iter().copied().find(|time| scope.kind(time) == Some(ValueKind::Date) && counts_hours(expr));
     // One that is computed is named where it is.
-    let time = times.into_iter().filter(|time| as_column(time).is_some()).find(is_local)?;
+    let time = times.into_iter().filter(|time| as_column(time).is_some()).find(is_local).or(date)?;
     Some(format!(
         "{time} has no zone, and is kept as an instant of --timezone. If clocks change there, a time in the skipped hour \
          is an hour later here, and a span across the change is an hour longer or shorter"

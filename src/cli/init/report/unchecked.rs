@@ -10,8 +10,9 @@ use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, UnaryOperato
 
 use super::Report;
 use super::kinds::{ReportScope, ValueKind};
-use super::operands::{arguments_of, compared};
-use super::syntax::{as_call, as_text, is_constant};
+use super::operands::{arguments_of, chosen_from, compared};
+use super::syntax::{any_part, as_call, as_text, is_constant};
+use crate::init::survey::SourceType;
 
 /// These give what the database gives, or another module translates, refuses or names the difference.
 const CHECKED_FUNCTIONS: &str = "\
@@ -42,7 +43,7 @@ impl UncheckedParts<'_> {
     fn name(&self, expr: &Expr) -> Option<String> {
         use Expr::*;
         match expr {
-            _ if self.may_round_a_double(expr) => Some(expr.to_string()),
+            _ if self.may_round_a_double(expr) || self.makes_a_text(expr) => Some(expr.to_string()),
             Function(function) => {
                 let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
                 (!CHECKED_FUNCTIONS.split(' ').any(|checked| checked == name)).then(|| format!("{name}()"))
@@ -77,7 +78,7 @@ impl UncheckedParts<'_> {
 
     /// Each side has its own way to read and to print a value.
     fn is_checked_cast(&self, value: &Expr, to: &DataType) -> bool {
-        if matches!(to, DataType::Unsigned | DataType::UnsignedInteger) {
+        if matches!(to, DataType::Unsigned | DataType::UnsignedInteger) || self.may_lose_a_fraction(value, to) {
             return false;
         }
         match [self.scope.kind(value), ValueKind::of_type(to)] {
@@ -89,6 +90,23 @@ impl UncheckedParts<'_> {
             [Some(from), Some(ValueKind::Text)] => from.is_whole() || from == ValueKind::Date,
             _ => matches!(to, DataType::JSON | DataType::JSONB | DataType::Binary(_)),
         }
+    }
+
+    /// holdfast keeps the fraction of a second through a cast.
+    fn may_lose_a_fraction(&self, value: &Expr, to: &DataType) -> bool {
+        let is_fractional = |part: &Expr| {
+            self.scope.source_type(part) == Some(SourceType::Fractional)
+                || as_text(part).is_some_and(|it| it.contains('.'))
+        };
+        matches!(to, DataType::Datetime(digits) if *digits != Some(6)) && any_part(value, is_fractional)
+    }
+
+    /// MySQL's choice between a text and another value is a text, and is compared as one.
+    fn makes_a_text(&self, expr: &Expr) -> bool {
+        let kinds = Vec::from_iter(chosen_from(expr).into_iter().filter_map(|value| self.scope.kind(value)));
+        self.server != SourceKind::Postgres
+            && kinds.contains(&ValueKind::Text)
+            && kinds.iter().any(|kind| *kind != ValueKind::Text)
     }
 
     /// MySQL converts a text that meets a number or a time.

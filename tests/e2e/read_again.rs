@@ -154,7 +154,34 @@ fn the_last_update_of_a_purged_row_counts_once_though_its_table_is_read_again() 
     shop.database.sql(&format!("{}; set binlog_format = ROW; {}", update_and_purge(800), update_and_purge(700)));
     shop.server = shop.sandbox.start();
     assert_eq!(shop.total(), 10_018);
+    shop.server.kill();
+    shop.database.sql(
+        "use shop; update orders set amount = 15 where id = 600; delete from orders where id >= 600; \
+         alter table orders add extra int first; set binlog_format = STATEMENT; update orders set amount = 14 where id = 1",
+    );
+    shop.server = shop.sandbox.start();
+    assert_eq!(shop.total(), 10_024, "the columns have moved since the update");
     assert_done(shop.run(&["verify"]));
+}
+
+#[test]
+fn an_update_of_an_old_row_counts_between_two_purges_that_the_log_has_no_rows_of() {
+    let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
+    let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    shop.totals_while_read_again(|| {
+        shop.database.sql(
+            "alter table shop.orders partition by range (id) \
+             (partition young values less than (800), partition old values less than (900), partition oldest values less than (1000))",
+        );
+        assert_done(shop.run(&["source", "db", "reread"]));
+    });
+    shop.server.kill();
+    shop.database.sql(
+        "use shop; alter table orders drop partition oldest; update orders set amount = 15 where id = 800; \
+         alter table orders truncate partition old",
+    );
+    shop.server = shop.sandbox.start();
+    assert_eq!(shop.total(), 10_005);
 }
 
 #[test]

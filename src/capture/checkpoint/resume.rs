@@ -16,7 +16,7 @@ use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::WalResume;
 use crate::position::{LogName, LogPlace};
 use crate::rows::captured_table::CapturedTable;
-use crate::rows::column_conversion::UsedColumn;
+use crate::rows::column_conversion::{DeclaredColumn, UsedColumn};
 use crate::rows::table_names::{NameCase, TableName};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,6 +51,15 @@ impl Resume {
         self
     }
 
+    /// Lets the log bring the last changes of the table's relations that are gone since the `earlier` checkpoint.
+    pub fn archive_relations_of(&mut self, earlier: &Self, table: &str) {
+        if let Some((own, earlier)) = self.wal.as_mut().zip(earlier.wal.as_ref())
+            && let Some((own, earlier)) = Arc::make_mut(&mut own.tables).get_mut(table).zip(earlier.tables.get(table))
+        {
+            own.archive_relations_of(earlier);
+        }
+    }
+
     /// Goes on here with the tables that `read` has, in place of those that are `meant`.
     pub fn with_tables_of(mut self, read: &Self, is_meant: impl Fn(&DefinedTable) -> bool) -> Self {
         if let Some((own, read)) = self.wal.as_mut().zip(read.wal.as_ref()) {
@@ -71,6 +80,17 @@ impl DefinedTable {
         self.definition.columns.iter().any(|column| column.base().eq_ignore_ascii_case("datetime"))
     }
 
+    /// Are its captured columns those of the `earlier` definition, though others before them were dropped?
+    fn has_only_moved_up(&self, earlier: &Self, table: &Table) -> bool {
+        let is_same = |(now, before): (&UsedColumn, &UsedColumn)| {
+            let was_there = |column: &DeclaredColumn| {
+                earlier.definition.columns[..=before.index].iter().any(|it| it.name == column.name)
+            };
+            now.conversion == before.conversion && self.definition.columns[..=now.index].iter().all(was_there)
+        };
+        self.used(table).zip(earlier.used(table)).is_some_and(|(now, before)| now.iter().zip(&before).all(is_same))
+    }
+
     fn used(&self, table: &Table) -> Option<Vec<UsedColumn>> {
         Some(ColumnMapping::new(table, &self.name, self.definition.clone()).ok()?.used)
     }
@@ -88,6 +108,10 @@ pub fn other_definition<'a>(table: &Table, sides: [&'a [DefinedTable]; 2], case:
 pub fn decode_alike(captured: &CapturedTable, earlier: &Resume, later: &Resume, case: NameCase) -> bool {
     later.tables.iter().filter(|one| captured.has(&one.name, case)).all(|one| {
         let mut same = earlier.tables.iter().filter(|other| other.name.is(&one.name, case));
-        same.all(|other| other.used(&captured.table) == one.used(&captured.table))
+        same.all(|other| {
+            other.used(&captured.table) == one.used(&captured.table)
+                // PostgreSQL's log names the columns.
+                || later.wal.is_some() && one.has_only_moved_up(other, &captured.table)
+        })
     })
 }

@@ -27,7 +27,7 @@ pub struct TableFingerprint {
     /// By the oid of a partition of a table that archives: all its rows' times are before this, Unix microseconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub time_bounds: BTreeMap<u32, i64>,
-    /// The latest partitions that have left the table with only archived rows. The log may still have changes of them.
+    /// The latest relations that have left the table, and whose archived rows stay counted. The log may still have changes of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     archived: Vec<ArchivedPartition>,
 }
@@ -81,6 +81,14 @@ impl TableFingerprint {
         for (oid, _) in self.time_bounds.iter().filter(|(oid, bound)| **bound <= before_us && is_gone(oid)) {
             self.archived.extend(self.relations.remove(oid).map(|_| ArchivedPartition { oid: *oid, end }));
         }
+        self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
+    }
+
+    /// For a table that is read again. The log may still have changes of the relations that it had before.
+    pub fn archive_relations_of(&mut self, earlier: &Self) {
+        let gone = earlier.relations.keys().filter(|oid| !self.relations.contains_key(oid));
+        let gone = gone.map(|oid| ArchivedPartition { oid: *oid, end: self.since });
+        self.archived = earlier.archived.iter().cloned().chain(gone).collect();
         self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
     }
 

@@ -75,8 +75,8 @@ impl RouteTarget<'_> {
         let own_tree = self.trees.iter().find(|tree| tree.relations.binary_search(&oid).is_ok());
         // It may have gone before its last changes were read. They have the columns of its table.
         let archived_at = self.fingerprint.archived_at(oid).filter(|_| own_tree.is_none());
-        let tree =
-            own_tree.or(archived_at.and(self.trees.iter().find(|tree| self.catalog.relations[&tree.root].kind == 'p')));
+        let partitioned = || self.trees.iter().find(|tree| self.catalog.relations[&tree.root].kind == 'p');
+        let tree = own_tree.or_else(|| archived_at.and(partitioned().or(self.trees.first())));
         let until = match (own_tree, archived_at) {
             (Some(_), _) => Lsn::NEVER,
             (None, Some(end)) => end,

@@ -296,7 +296,8 @@ async fn read_tables(
     let begun_ms = parts.clock.now_ms();
     let at_ms = watermark();
     let mut snapshot = session.snapshot(wanted.clone(), purpose).await?;
-    let (resume, position) = (snapshot.resume().await?, snapshot.place().position());
+    let mut resume = snapshot.resume().await?;
+    let position = snapshot.place().position();
     let mut consumer = PublishedSnapshot { publishing: &mut reading, worker, indexes };
     let rows = SnapshotRows::read(parts, (&mut *snapshot, with_rows), &mut consumer).await?;
     let labels = Vec::from_iter((0..with_rows.len()).map(|table| snapshot.confirmed_labels(table)));
@@ -309,6 +310,7 @@ async fn read_tables(
     for (index, captured) in captured.iter().enumerate().filter(|(_, it)| needs_each_change(parts, it)) {
         if let Some(log) = continued.filter(|log| decode_alike(captured, &log.resume, &resume, case)) {
             reading.keep_early_changes(parts, index, captured, Span::new(log.position.min(to), to)).await?;
+            resume.archive_relations_of(&log.resume, &captured.table.name);
         }
     }
     for (captured, stage) in captured.iter().zip(reading.finish(parts, to, at_ms).await?) {

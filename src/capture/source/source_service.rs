@@ -233,6 +233,10 @@ fn report_state(parts: &CaptureParts, report: &watch::Sender<CaptureReport>, sta
 
 impl SourceWorker {
     async fn work(&mut self, work: SourceWork) -> Result<SourceWork, WorkError> {
+        if work == SourceWork::Refresh && self.parts.tables.iter().any(|it| it.table.history.archives()) {
+            // No reading has the rows that were purged, and their last changes may not be readable with its definitions.
+            let _ = tokio::time::timeout(self.parts.settings.answer.duration(), self.settle_blocked()).await;
+        }
         if !matches!(work, SourceWork::Skip(_)) {
             // Whatever mq does not have yet is read again from the checkpoint. A save that is under way must not replace
             // what the work saves.

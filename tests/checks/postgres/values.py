@@ -258,6 +258,24 @@ def the_last_update_of_a_purged_row_counts_though_its_table_is_read_again(shop: 
     shop.start()
     with shop.killed():
         shop.run("update orders set amount = 19 where id = 900")
-        shop.run("insert into archive table orders_old; delete from orders_old")
+        shop.run("insert into archive table orders_old; drop table orders_old")
         shop.run("""drop table orders_new; create table orders_next partition of orders default;
             alter table orders_next replica identity full""")
+
+
+WITH_UNUSED = f"""create table orders (unused int, {COLUMNS}, primary key (id)); create table archive ({COLUMNS});
+    insert into orders select 0, n, 1, 'paid', 9, '2020-01-31' from generate_series(900, 902) n;
+    {full("orders")} create publication holdfast for all tables"""
+
+
+@case(WITH_UNUSED)
+def the_last_update_of_a_purged_row_counts_though_a_copy_without_a_column_takes_its_place(shop: Shop) -> None:
+    rows = "select id, shop, status, amount, at, note from orders"
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = f"({rows} union all table archive) as both_tables"
+    shop.start()
+    with shop.killed():
+        shop.run("update orders set amount = 19 where id = 900")
+        shop.run(f"insert into archive {rows} where id = 900; delete from orders where id = 900")
+        shop.run(f"""create table copied ({COLUMNS}, primary key (id)); {full("copied")} insert into copied {rows};
+            drop table orders; alter table copied rename to orders; grant select on orders to holdfast""")

@@ -136,7 +136,7 @@ impl ReportShape<'_> {
     }
 }
 
-/// Under a collation, each side may show any of a group's spellings. The first one that was seen names it.
+/// Under a collation, each side may show any of a seller's or a group's spellings. The first one that was seen names it.
 pub struct GroupSpellings {
     collation: Collation,
     /// By their equality keys.
@@ -153,7 +153,8 @@ impl GroupSpellings {
         let mut unified = Cells::new();
         for (name, values) in &cells {
             let groups = name.groups.iter().map(|text| self.spelling(text)).collect();
-            unified.insert(CellName { groups, ..name.clone() }, values.clone());
+            let seller = self.spelling(&name.seller);
+            unified.insert(CellName { day: name.day.clone(), seller, groups }, values.clone());
         }
         if unified.len() == cells.len() { unified } else { cells }
     }

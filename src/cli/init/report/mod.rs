@@ -11,6 +11,7 @@ pub mod cells;
 pub mod definitions;
 mod dialect;
 mod formula;
+mod grouping;
 mod json;
 mod kinds;
 mod nulls;

@@ -2,15 +2,17 @@
 //!
 //! Invariant: a flag beats a guess, and each guess says what it rests on.
 
+use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{
     Cte, DataType, ExactNumberInfo, Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, TableFactor, Value,
 };
 
 use super::formula::{CENT_DIGITS, ValueFormula, adds_up, has_aggregate};
+use super::grouping::ReportGrouping;
 use super::kinds::{ReportScope, ValueKind};
 use super::nulls::RequiredTables;
 use super::quotients::rounds_total_to_cents;
-use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select};
+use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select, selects};
 use super::{ReadTable, Report, dialect, times};
 use crate::ingest_file::listed;
 use crate::init::meaning;
@@ -307,9 +309,13 @@ impl<'a> ReportShape<'a> {
 
     fn uncollated_count(&self) -> Option<String> {
         let mut distinct = self.values.iter().flat_map(|value| value.formula.aggregates()).filter(|it| it.is_distinct);
-        let text =
-            distinct.find_map(|it| it.argument.as_ref().filter(|argument| matches!(argument, Expr::Collate { .. })))?;
-        Some(format!("a metric counts each spelling of {} by itself; count lower(…) of it in both places", bare(text)))
+        let is_collated = |argument: &&Expr| any_part(argument, |part| matches!(part, Expr::Collate { .. }));
+        let text = distinct.find_map(|it| it.argument.as_ref().filter(is_collated))?;
+        Some(format!(
+            "a metric counts each spelling of {} by itself, also with other accents or spaces at its end. The database goes by \
+             its collation; count an id if there is one",
+            bare(text)
+        ))
     }
 
     /// A sale whose own time is a zero date has no day in the database either.
@@ -381,6 +387,7 @@ impl<'a> ReportShape<'a> {
         if let Some(values) = columns.iter().map(value).collect::<Option<_>>().filter(|_| can_ungroup) {
             (self.form, self.values) = (RowsForm::Ungrouped, values);
             self.remarks.extend(self.unrounded());
+            self.remarks.extend(self.regrouped());
             return Ok(());
         }
         let sum = |column| ReportValue { column, formula: ValueFormula::of_all("sum", Some(place_name(column))) };
@@ -394,6 +401,15 @@ impl<'a> ReportShape<'a> {
             );
         }
         Ok(())
+    }
+
+    /// Says where a metric's groups may be others than the query's.
+    fn regrouped(&self) -> Vec<String> {
+        let [select] = selects(&self.report.query.body)[..] else { return Vec::new() };
+        let grouping = ReportGrouping::new(select, &self.scope);
+        let all_add_up = self.values.iter().all(|value| adds_up(&self.columns[value.column].expr));
+        let arbitrary = grouping.arbitrary_remark().filter(|_| self.report.server != SourceKind::Postgres);
+        arbitrary.into_iter().chain(grouping.merged_remark().filter(|_| !all_add_up)).collect()
     }
 
     /// Names the values whose rounding a measure leaves out.

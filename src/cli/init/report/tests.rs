@@ -1,7 +1,7 @@
 use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_config::{ConfigFile, Layers, Loaded};
 
-use super::cells::{CellChoice, CellComparison, CellName, Cells};
+use super::cells::{CellChoice, CellComparison, CellName, Cells, GroupSpellings};
 use super::definitions::ReportDefinitions;
 use super::shape::ReportShape;
 use super::*;
@@ -512,6 +512,32 @@ fn a_rounding_that_the_dashboard_leaves_out_is_named() {
     let of = |amount: &str| format!("select seller_id, date(paid_at), {amount} as net from orders group by 1, 2");
     assert_has(&of("round(sum(total * 0.19), 2)"), &["adds 'net' up before it rounds"]);
     assert_has(&of("sum(round(total * 0.19, 2))"), &["!error", "!before it rounds"]);
+}
+
+#[test]
+fn a_report_whose_groups_are_not_its_selected_columns_is_told_so() {
+    let of = |day: &str, keys: &str| {
+        let sql = format!("select seller_id, {day}, sum(total), count(distinct cents) n from orders o group by {keys}");
+        let text = defined_for(SourceKind::Mysql, &sql);
+        assert!(text.contains("[measure.revenue]"), "{text}");
+        ["from any row of a group", "does not select it"].map(|remark| text.contains(remark))
+    };
+    assert_eq!(of("date(paid_at) as day", "o.seller_id, day"), [false, false]);
+    assert_eq!(of("date(paid_at)", "1, DATE(paid_at)"), [false, false]);
+    assert_eq!(of("date(paid_at)", "2"), [true, false]);
+    assert_eq!(of("date(coalesce(seen_at, paid_at)) as paid_at", "1, paid_at"), [true, true]);
+    assert_eq!(of("date(paid_at)", "1, 2, note"), [false, true]);
+    assert_eq!(of("date(paid_at)", "id"), [false, true]);
+}
+
+#[test]
+fn a_seller_has_one_cell_whichever_spelling_each_side_shows() {
+    let mut spellings = GroupSpellings::new("utf8mb4_general_ci".parse().unwrap());
+    let [database, holdfast] = ["acme", "ACME "].map(|seller| {
+        let name = CellName { day: "2026-11-01".into(), seller: seller.into(), groups: Vec::new() };
+        spellings.unified(Cells::from([(name, vec!["11".into()])]))
+    });
+    assert_eq!(database, holdfast);
 }
 
 #[test]

@@ -26,7 +26,8 @@ pub enum SuspicionCause {
     Label = 4,
     /// The rows are right again once the log has passed it, so it needs no comparison.
     PassingPartition = 5,
-    /// A comparison could not tell whether an inserted row is an archived one. No later one can, so an operator ends it.
+    /// A comparison could not tell whether an inserted row is an archived one, or the log whether a change came before its partition
+    /// was detached. Nothing later can, so an operator ends it.
     AmbiguousInsert = 6,
 }
 

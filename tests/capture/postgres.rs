@@ -19,6 +19,7 @@ fn i1_the_main_traps_make_no_answer_wrong_and_do_the_database_no_harm() {
         "came_and_went",
         "archived_rows_is_dropped",
         "the_last_update_of",
+        "followed_a_detach",
         "before_the_table_was_published",
     ];
     traps_pass("postgres18", &[&server[..], &tables].concat());

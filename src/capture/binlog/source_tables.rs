@@ -123,11 +123,6 @@ impl SourceTables {
         self.tables.iter().position(|table| table.name.is(name, self.case))
     }
 
-    /// False if a snapshot has what happens to it here.
-    fn is_followed(&self, name: &TableName, at: Position) -> bool {
-        self.find(name).is_some_and(|known| at >= self.tables[known].since)
-    }
-
     /// Applies a change at this place of the log.
     pub fn apply(&mut self, change: TableChange, captured: &[&CapturedTable], at: Position) -> Change {
         let case = self.case;
@@ -172,13 +167,9 @@ impl SourceTables {
             }
             TableChange::Renamed(pairs) => self.rename(&pairs, captured, at),
             TableChange::Rewritten { name, how } => {
-                match self.captured(&name, at).filter(|_| self.is_followed(&name, at)) {
-                    Some((target, _)) => changed(vec![target], format!("{name} {how}")),
-                    None => {
-                        self.forget_copies(|copy| copy.is(&name, case));
-                        Ok(())
-                    }
-                }
+                let targets = self.targets(|table| table.name.is(&name, case) && at >= table.since);
+                self.forget_copies(|copy| copy.is(&name, case));
+                if targets.is_empty() { Ok(()) } else { changed(targets, format!("{name} {how}")) }
             }
             TableChange::Unclear(statement) => {
                 let text = statement.text.to_lowercase();

@@ -30,13 +30,18 @@ pub struct TableFingerprint {
     /// The latest relations that have left the table, and whose archived rows stay counted. The log may still have changes of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     archived: Vec<ArchivedPartition>,
+    /// Of a table that archives: the partitions that leave the publication when they leave the table.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    published_by_parent: BTreeSet<u32>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ArchivedPartition {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedPartition {
     oid: u32,
     /// Behind its last change.
-    end: Lsn,
+    pub end: Lsn,
+    /// The log does not show when it left the table, so its last changes may be from afterwards.
+    pub stays_published: bool,
 }
 
 const MOST_ARCHIVED: usize = 256;
@@ -79,7 +84,8 @@ impl TableFingerprint {
     pub fn forget_archived(&mut self, now: &TableSetup<'_>, before_us: i64, end: Lsn) {
         let is_gone = |oid: &u32| now.trees.iter().all(|tree| tree.relations.binary_search(oid).is_err());
         for (oid, _) in self.time_bounds.iter().filter(|(oid, bound)| **bound <= before_us && is_gone(oid)) {
-            self.archived.extend(self.relations.remove(oid).map(|_| ArchivedPartition { oid: *oid, end }));
+            let partition = self.as_archived(*oid, end);
+            self.archived.extend(self.relations.remove(oid).map(|_| partition));
         }
         self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
     }
@@ -87,13 +93,23 @@ impl TableFingerprint {
     /// For a table that is read again. The log may still have changes of the relations that it had before.
     pub fn archive_relations_of(&mut self, earlier: &Self) {
         let gone = earlier.relations.keys().filter(|oid| !self.relations.contains_key(oid));
-        let gone = gone.map(|oid| ArchivedPartition { oid: *oid, end: self.since });
-        self.archived = earlier.archived.iter().cloned().chain(gone).collect();
+        let gone = gone.map(|oid| earlier.as_archived(*oid, self.since));
+        self.archived = earlier.archived.iter().copied().chain(gone).collect();
         self.archived.drain(..self.archived.len().saturating_sub(MOST_ARCHIVED));
     }
 
-    pub fn archived_at(&self, oid: u32) -> Option<Lsn> {
-        self.archived.iter().rfind(|partition| partition.oid == oid).map(|partition| partition.end)
+    fn as_archived(&self, oid: u32, end: Lsn) -> ArchivedPartition {
+        ArchivedPartition { oid, end, stays_published: !self.published_by_parent.contains(&oid) }
+    }
+
+    pub fn archived(&self, oid: u32) -> Option<ArchivedPartition> {
+        self.archived.iter().rfind(|partition| partition.oid == oid).copied()
+    }
+
+    /// Notes what `archive_relations_of` and `forget_archived` will need of relations that are gone by then.
+    pub fn note_publication(&mut self, now: &TableSetup<'_>) {
+        let oids = now.trees.iter().flat_map(|tree| &tree.relations).copied();
+        self.published_by_parent = oids.filter(|oid| !now.publishes_alone(&now.catalog.relations[oid])).collect();
     }
 
     /// An error says why it does not hold any more. Otherwise it holds if the partitions that are returned are empty.

@@ -5,10 +5,12 @@
 //!
 //! Invariant: all captured rows up to `position` were buffered, each once, however often the server sends them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use holdfast_model::position::Position;
+use holdfast_model::suspicion::SuspicionCause;
 
 use super::catalog::ServerCatalog;
 use super::layout::TableTree;
@@ -60,6 +62,8 @@ pub struct WalReader {
     ids: Vec<(LogPlace, u32)>,
     /// By `[[table]]` that archives: its last change in this transaction, if that was a delete. Relation and tuple.
     last_deletes: HashMap<usize, (u32, Vec<u8>)>,
+    /// The `[[table]]`s with a change that was left out since the last cut, though it may be theirs.
+    ambiguous: BTreeSet<usize>,
     read_to: Position,
     cut_to: Position,
     /// Of the rows that are not cut: those of complete transactions, and the others.
@@ -93,6 +97,7 @@ impl WalReader {
             open: None,
             ids: Vec::new(),
             last_deletes: HashMap::new(),
+            ambiguous: BTreeSet::new(),
             read_to: floor,
             cut_to: floor,
             sizes: Default::default(),
@@ -248,6 +253,11 @@ impl WalReader {
         let (_, routes) = self.relations.get(&oid).ok_or_else(malformed)?;
         for route in routes {
             let Some(as_of) = route.read_as_of(lsn, images, tuples) else { continue };
+            if route.may_have_left {
+                // Its rows are archived, or a reading compares them. So a delete changes nothing either way.
+                self.ambiguous.extend((verb != RowVerb::Delete && end > self.read_to).then_some(route.target));
+                continue;
+            }
             let (buffer, mut rest, mut deleted) = (&mut self.tables[route.target].buffer, tuples, None);
             // Also of rows that were read before: a checkpoint may lie between the two halves of a move.
             if buffer.table().history.archived_after_days().is_some() {
@@ -302,6 +312,10 @@ impl WalReader {
             rows: self.tables.iter_mut().map(|table| table.buffer.cut_to(to, &mut self.notable)).collect(),
             changes: std::mem::take(&mut self.changes),
             notable: std::mem::take(&mut self.notable),
+            suspected: std::mem::take(&mut self.ambiguous)
+                .into_iter()
+                .map(|it| (it, SuspicionCause::AmbiguousInsert))
+                .collect(),
             ..CutChanges::default()
         }
     }

@@ -38,6 +38,8 @@ pub struct RelationRoute {
     /// Rows of other commits do not concern the `[[table]]`.
     pub commits: Range<Lsn>,
     keeps_early_changes: bool,
+    /// It is not known whether its changes are still those of the `[[table]]`.
+    pub may_have_left: bool,
     pub has_heirs: bool,
     pub used: Vec<UsedColumn>,
     /// Rows from before cannot be read with today's catalog.
@@ -74,7 +76,8 @@ impl RouteTarget<'_> {
         let name = TableName::new(&sent.schema, &sent.name);
         let own_tree = self.trees.iter().find(|tree| tree.relations.binary_search(&oid).is_ok());
         // It may have gone before its last changes were read. They have the columns of its table.
-        let archived_at = self.fingerprint.archived_at(oid).filter(|_| own_tree.is_none());
+        let archived = self.fingerprint.archived(oid).filter(|_| own_tree.is_none());
+        let archived_at = archived.map(|partition| partition.end);
         let partitioned = || self.trees.iter().find(|tree| self.catalog.relations[&tree.root].kind == 'p');
         let tree = own_tree.or_else(|| archived_at.and(partitioned().or(self.trees.first())));
         let until = match (own_tree, archived_at) {
@@ -91,6 +94,8 @@ impl RouteTarget<'_> {
         let (known_from, columns) = columns.unwrap_or((Lsn::NEVER, Vec::new()));
         Some(RelationRoute {
             target: self.index,
+            may_have_left: archived.is_some_and(|it| it.stays_published)
+                && !self.captured.has(&name, NameCase::Matters),
             name,
             commits: self.fingerprint.since..until,
             keeps_early_changes: self.keeps_early_changes,

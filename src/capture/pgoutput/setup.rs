@@ -41,6 +41,16 @@ impl TableSetup<'_> {
         self.own().is_some_and(|own| self.catalog.is_published(relation, own)) && self.check_kind(relation).is_ok()
     }
 
+    /// Would the publication have it without the tables that it is a partition of?
+    pub fn publishes_alone(&self, relation: &CatalogRelation) -> bool {
+        let is_listed = |own: &CatalogPublication| {
+            // A partition may be detached together with the one above it.
+            let mut parts = self.catalog.lineage(relation).filter(|it| it.is_partition);
+            own.has_all_tables || parts.any(|part| part.listings.iter().any(|it| it.publication == own.oid))
+        };
+        !relation.is_partition || self.own().is_none_or(is_listed)
+    }
+
     pub fn partitions_without_identity(&self) -> Vec<u32> {
         let lacks_identity = |oid: &u32| {
             let relation = &self.catalog.relations[oid];

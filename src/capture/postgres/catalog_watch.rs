@@ -134,6 +134,9 @@ impl CatalogWatch {
             }
         }
         fingerprint.renew(&setup, connection.json(LOG_END).await?);
+        if captured.table.history.archives() {
+            fingerprint.note_publication(&setup);
+        }
         for tree in trees.iter().filter(|_| archived_after_days.is_some()) {
             fingerprint.time_bounds.append(&mut time_bounds(connection, captured, tree).await?);
         }

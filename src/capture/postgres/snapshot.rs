@@ -70,7 +70,11 @@ impl PostgresSnapshot {
             let found = TableTree::all(&catalog, captured)?;
             let setup = source.setup(&catalog, &found);
             setup.check_but_for(&empty_without_identity(&mut connection, &setup).await?)?;
-            fingerprints.insert(captured.table.name.to_string(), TableFingerprint::new(&setup, lsn));
+            let mut fingerprint = TableFingerprint::new(&setup, lsn);
+            if captured.table.history.archives() {
+                fingerprint.note_publication(&setup);
+            }
+            fingerprints.insert(captured.table.name.to_string(), fingerprint);
             trees.push(found);
         }
         Ok(Self { source, connection, facts, lsn, catalog, tables, trees, fingerprints, guard: JoinSet::new() })

@@ -29,7 +29,7 @@ use crate::checkpoint::acks::{AckTracker, CheckpointCandidate};
 use crate::checkpoint::rewind_offsets::RewindOffsets;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, Generations, JoinRuns, LogCheckpoint, Stage, source_id};
-use crate::compare::old_inserts::OldInserts;
+use crate::compare::old_inserts::{OldInserts, archived_before};
 use crate::interface::{ChangeSource, CutChanges, FollowedTable, LogEndMark, LoggedTables, SourceLog, SourceSession};
 use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
@@ -256,7 +256,11 @@ impl LogFollower {
         }
         let place = Some(LogPlace::of(cut.to));
         for (table, cause) in &cut.suspected {
-            self.suspect(parts, &parts.tables[*table], *cause, None, place);
+            let captured = &parts.tables[*table];
+            let archived_until_us =
+                deleted_until_us(&parts.clock).filter(|_| *cause == SuspicionCause::AmbiguousInsert);
+            let before = archived_until_us.and_then(|until_us| archived_before(&captured.table, until_us));
+            self.suspect(parts, captured, *cause, before, place);
         }
         for table in &cut.lacking_partition {
             self.suspect(parts, &parts.tables[*table], SuspicionCause::PassingPartition, None, None);

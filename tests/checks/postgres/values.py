@@ -263,6 +263,20 @@ def the_last_update_of_a_purged_row_counts_though_its_table_is_read_again(shop: 
             alter table orders_next replica identity full""")
 
 
+@case(BY_TIME.replace(PUBLISH, "create publication holdfast for all tables"))
+def a_change_that_may_have_followed_a_detach_puts_archived_rows_in_doubt(shop: Shop) -> None:
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = "(table orders union all table archive) as both_tables"
+    shop.start()
+    shop.trade()
+    shop.until_confirmed()
+    with shop.killed():
+        shop.run("insert into archive table orders_old; alter table orders detach partition orders_old")
+        shop.run("update orders_old set amount = 0")
+    shop.holdfast.until("the doubt", lambda: "old-row-ambiguous" in str(shop.ask(next(iter(QUERIES)))["quality"]))
+    shop.holdfast.command("source", "shop", "reread")
+
+
 WITH_UNUSED = f"""create table orders (unused int, {COLUMNS}, primary key (id)); create table archive ({COLUMNS});
     insert into orders select 0, n, 1, 'paid', 9, '2020-01-31' from generate_series(900, 902) n;
     {full("orders")} create publication holdfast for all tables"""

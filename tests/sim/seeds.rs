@@ -10,6 +10,9 @@ use crate::control::trouble::CONTROL_FAULTS;
 use crate::faults::{FAULTS, Fault, Tally};
 use crate::world::{Outcome, World};
 
+/// The others are among the long runs.
+const QUICK_SEEDS: u64 = 1_000;
+
 pub fn from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
@@ -32,7 +35,15 @@ fn replay_command(seed: u64) -> String {
 #[test]
 fn i1_to_i6_hold_whatever_fails() {
     let first = from_environment("HOLDFAST_SIM_FIRST").unwrap_or(0);
-    let seeds = from_environment("HOLDFAST_SIM_SEEDS").unwrap_or(2_000);
+    assert_rules_hold(first, from_environment("HOLDFAST_SIM_SEEDS").unwrap_or(QUICK_SEEDS));
+}
+
+#[test]
+fn i1_to_i6_hold_for_further_seeds() {
+    assert_rules_hold(QUICK_SEEDS, 2_000 - QUICK_SEEDS);
+}
+
+fn assert_rules_hold(first: u64, seeds: u64) {
     let next = AtomicU64::new(first);
     let sum = Mutex::new((Tally::default(), 0i64, 0i64, Vec::new()));
     #[expect(clippy::disallowed_methods, reason = "measures how fast simulated time passes")]

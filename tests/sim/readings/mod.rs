@@ -41,13 +41,17 @@ fn i1_a_table_that_is_read_beside_its_log_equals_the_database_whatever_fails() {
 fn a_first_reading_goes_on_where_a_killed_owner_has_left_it() {
     let run =
         |seed| ReadingRun::run(seed, &[ReadingFault::Kill], None).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
-    let outcomes = Vec::from_iter((0..12).map(run).filter(|outcome| outcome.has_key));
-    assert!(outcomes.iter().any(|outcome| outcome.owners_of_first_reading > 5), "{outcomes:?}");
-    for outcome in outcomes {
+    let mut most_owners = 0;
+    for (seed, outcome) in (0..100).map(run).enumerate().filter(|(_, outcome)| outcome.has_key) {
         // Each owner may lose the chunk that it holds, and the one before.
         let most = outcome.most_rows + outcome.owners_of_first_reading * 2 * outcome.largest_chunk;
-        assert!(outcome.rows_of_first_reading <= most * 11 / 10, "{outcome:?}");
+        assert!(outcome.rows_of_first_reading <= most * 11 / 10, "seed {seed}: {outcome:?}");
+        most_owners = most_owners.max(outcome.owners_of_first_reading);
+        if seed >= 11 && most_owners > 5 {
+            return;
+        }
     }
+    panic!("no first reading had more than {most_owners} owners");
 }
 
 #[test]

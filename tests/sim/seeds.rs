@@ -174,11 +174,21 @@ fn replay() {
 /// A planted bug must be noticed within this many seeds.
 const SEEDS_OF_A_BUG: u64 = 2_000;
 
+/// For the bugs that few seeds show. If a change of the simulator outdates one, the search finds another, and only takes longer.
+fn known_seed(bug: Bug) -> Option<u64> {
+    match bug {
+        Bug::StandsInAhead => Some(1_254),
+        Bug::ColdOfAnotherTime => Some(225),
+        _ => None,
+    }
+}
+
 #[test]
 fn every_planted_bug_is_noticed() {
     let mut unnoticed = Vec::new();
     for bug in BUGS {
-        let noticed = (0..SEEDS_OF_A_BUG).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
+        let mut seeds = known_seed(bug).into_iter().chain(0..SEEDS_OF_A_BUG);
+        let noticed = seeds.find_map(|seed| Some((seed, run(seed, Some(bug)).err()?)));
         match noticed {
             Some((seed, violation)) => println!("{bug:?}: seed {seed} breaks {}: {}", violation.rule, violation.text),
             None => unnoticed.push(bug),

@@ -82,13 +82,15 @@ impl DefinedTable {
 
     /// Are its captured columns those of the `earlier` definition, though others before them were dropped?
     fn has_only_moved_up(&self, earlier: &Self, table: &Table) -> bool {
-        let is_same = |(now, before): (&UsedColumn, &UsedColumn)| {
+        let Some(now) = self.used(table) else { return false };
+        let Some(before) = earlier.used(table) else { return false };
+        let is_same = |now: &UsedColumn, before: &UsedColumn| {
             let was_there = |column: &DeclaredColumn| {
                 earlier.definition.columns[..=before.index].iter().any(|it| it.name == column.name)
             };
             now.conversion == before.conversion && self.definition.columns[..=now.index].iter().all(was_there)
         };
-        self.used(table).zip(earlier.used(table)).is_some_and(|(now, before)| now.iter().zip(&before).all(is_same))
+        (0..now.len()).all(|at| is_same(&now[at], &before[at]))
     }
 
     fn used(&self, table: &Table) -> Option<Vec<UsedColumn>> {

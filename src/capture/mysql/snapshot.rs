@@ -50,8 +50,9 @@ pub struct MysqlSnapshot {
 /// What a snapshot is for decides which migrations it can overlook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnapshotUse {
-    /// The log may be decoded with them, which needs the place of each column.
+    /// The binlog is decoded with its table definitions, so the position of each column matters.
     RowsAndDefinitions,
+    /// Columns are selected by name, so only the captured ones matter.
     Rows,
 }
 
@@ -63,8 +64,9 @@ impl SnapshotUse {
         (captured, found): &(CapturedTable, Vec<FoundTable>),
     ) -> Result<bool, WorkError> {
         let now = session.tables_of(captured, false).await?;
-        let is_alike = |(now, found): (&FoundTable, &FoundTable)| now.is_selected_like(found, captured);
-        if now == *found || self == Self::Rows && now.len() == found.len() && now.iter().zip(found).all(is_alike) {
+        let are_selected_alike =
+            now.len() == found.len() && (0..now.len()).all(|at| now[at].is_selected_like(&found[at], captured));
+        if now == *found || self == Self::Rows && are_selected_alike {
             return Ok(now == *found);
         }
         Err(WorkError::Failed("tables were made, altered or dropped while the snapshot began".into()))

@@ -132,9 +132,9 @@ impl LogFollower {
         let log = session.log(at, tables)?;
         let since = |tables: &LoggedTables| tables.defined.iter().map(|table| table.since).max().unwrap_or_default();
         let since: Vec<Position> = log.tables().iter().map(since).collect();
-        // A table that was read again later has everything up to then.
-        let from = |(since, is_early): (&Position, bool)| if is_early { at.position } else { at.position.max(*since) };
-        let from: Vec<Position> = since.iter().zip(keep_early_changes).map(from).collect();
+        // A table that was read again later has everything up to then, unless it keeps the log's earlier changes.
+        let from = |table: usize| if keep_early_changes[table] { at.position } else { at.position.max(since[table]) };
+        let from: Vec<Position> = (0..since.len()).map(from).collect();
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
         let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
         let openings = parts.tables.iter().flat_map(openings).collect();

@@ -26,19 +26,25 @@ pub fn captured(table: &TableProposal, declared: Vec<(String, String)>) -> impl 
     })
 }
 
-/// Empty if texts are compared as bytes.
-pub fn section(columns: &[CollatedColumn], remarks: &mut Vec<String>) -> String {
+fn chosen(columns: &[CollatedColumn]) -> Collation {
     let known: Vec<Collation> = columns.iter().filter_map(|column| column.collation.parse().ok()).collect();
     let count = |collation: &Collation| (known.iter().filter(|it| *it == collation).count(), *collation);
-    let chosen = known.iter().copied().max_by_key(count).unwrap_or_default();
+    known.iter().copied().max_by_key(count).unwrap_or_default()
+}
+
+/// Names the columns that have another collation than `section` chooses.
+pub fn mismatch(columns: &[CollatedColumn]) -> Option<String> {
+    let chosen = chosen(columns);
     let others = columns.iter().filter(|column| column.collation.parse() != Ok(chosen));
     let others: Vec<_> = others.map(|column| format!("{} ({})", column.name, column.collation)).collect();
-    if !others.is_empty() {
-        remarks.push(format!(
-            "queries compare texts by {chosen}, unlike the database in {}; see docs/collation.md",
-            listed(&others)
-        ));
-    }
+    (!others.is_empty()).then(|| {
+        format!("queries compare texts by {chosen}, unlike the database in {}; see docs/collation.md", listed(&others))
+    })
+}
+
+/// Empty if texts are compared as bytes.
+pub fn section(columns: &[CollatedColumn], remarks: &mut Vec<String>) -> String {
+    let chosen = chosen(columns);
     if chosen.is_bytes() {
         return String::new();
     }
@@ -54,8 +60,8 @@ mod tests {
 
     fn chosen(collations: &[&str]) -> (String, String) {
         let column = |it: &&str| CollatedColumn { name: "t.c".into(), collation: (*it).into(), is_merchant: false };
-        let mut remarks = Vec::new();
-        (section(&Vec::from_iter(collations.iter().map(column)), &mut remarks), remarks.concat())
+        let columns = Vec::from_iter(collations.iter().map(column));
+        (section(&columns, &mut Vec::new()), mismatch(&columns).unwrap_or_default())
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::proposal::{ProposedColumn, TableProposal};
 use super::text::{comment, list, setting, string};
 
 /// In English and Chinese.
-type Wording = (&'static str, &'static str);
+pub type Wording = (&'static str, &'static str);
 
 /// What a row of the sales is: the names and labels of its count and of its average amount.
 struct RowKind {
@@ -39,11 +39,8 @@ const SALES: RowKind = RowKind {
     average: ("average_sale", ("Average sale", "平均每笔金额")),
 };
 
-const UNCONFIRMED: Wording =
-    ("Unconfirmed: what counts as revenue here is a guess", "未确认：此处销售额的定义是推测的");
-
 /// Empty if no table has a metric.
-pub fn sections(tables: &[TableProposal], is_unconfirmed: bool) -> String {
+pub fn sections(tables: &[TableProposal], warning: Option<Wording>) -> String {
     let Some(sales) = tables.iter().find(|table| table.has_metric()) else { return String::new() };
     let (kind, has_revenue) = (row_kind(sales), !summed_amounts(sales).is_empty());
     let (main, figures) = match has_revenue {
@@ -67,17 +64,16 @@ pub fn sections(tables: &[TableProposal], is_unconfirmed: bool) -> String {
         text.extend((!keys.is_empty()).then(|| format!("\n[dimension.{merchant}]\n{keys}")));
         tiles.push(format!("ranking = \"{main}\", by = {}, limit = 10", string(merchant)));
     }
-    text + &overview(&tiles, statuses.get(1..).unwrap_or_default(), is_unconfirmed)
+    text + &overview(&tiles, statuses.get(1..).unwrap_or_default(), warning)
 }
 
 /// `why`: further columns that may explain a change.
-pub fn overview(tiles: &[String], why: &[&String], is_unconfirmed: bool) -> String {
+pub fn overview(tiles: &[String], why: &[&String], warning: Option<Wording>) -> String {
     let mut text = "\n[[dashboard]]\n".to_owned();
     text.push_str(&setting("name", string("overview"), "Shown at /dashboard."));
     text.push_str("title = { en = \"Sales overview\", zh = \"销售概览\" }\n");
     text.extend((!why.is_empty()).then(|| format!("why = {}\n", list(why))));
-    let (en, zh) = UNCONFIRMED;
-    let warning = is_unconfirmed.then(|| format!("section = {{ en = \"{en}\", zh = \"{zh}\" }}"));
+    let warning = warning.map(|(en, zh)| format!("section = {{ en = \"{en}\", zh = \"{zh}\" }}"));
     let tiles: String = warning.iter().chain(tiles).map(|tile| format!("  {{ {tile} }},\n")).collect();
     format!("{text}tiles = [\n{tiles}]\n")
 }

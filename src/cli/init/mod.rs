@@ -36,6 +36,7 @@ mod spare;
 mod survey;
 mod text;
 mod topic;
+mod unconfirmed;
 mod unsure;
 
 use std::collections::BTreeSet;
@@ -125,8 +126,8 @@ struct Draft {
     sections: String,
     tables: Vec<TableProposal>,
     remarks: Vec<String>,
-    /// A guess is unsure.
-    is_unconfirmed: bool,
+    /// The dashboard's heading, if it is unconfirmed.
+    warning: Option<dashboard::Wording>,
 }
 
 impl Init {
@@ -241,7 +242,7 @@ impl Init {
     }
 
     fn text(&self, draft: &Draft) -> String {
-        text::configuration(&draft.cluster, self.zone(), &draft.sections, &draft.tables, draft.is_unconfirmed)
+        text::configuration(&draft.cluster, self.zone(), &draft.sections, &draft.tables, draft.warning)
     }
 
     /// Checks the configuration as `up` will.

@@ -15,10 +15,11 @@ use super::proposal::{ColumnChoices, TableProposal};
 use super::report::Report;
 use super::report::definitions::ReportDefinitions;
 use super::report::shape::ReportShape;
-use super::report_tables::{self, ReportTables};
+use super::report_tables::{self, ReportTables, TrialResult};
 use super::schema::ShopSchema;
 use super::shop::ShopProposal;
 use super::text::{self, shell_word};
+use super::unconfirmed::UnconfirmedParts;
 use super::unsure::{self, GuessFlag, UnsureGuess};
 use super::{Draft, Init, collation, names, usage};
 use crate::failure::CommandFailure;
@@ -32,14 +33,6 @@ pub struct DatabaseInit<'a, D> {
 
 fn indented(query: &str) -> String {
     query.lines().map(|line| format!("  {line}\n")).collect()
-}
-
-fn unsure_lines(unsure: &[UnsureGuess]) -> String {
-    let line = |UnsureGuess { flag, reason }: &UnsureGuess| {
-        format!("unsure: {reason}; {} names {}\n", flag.name(), flag.names_what())
-    };
-    let said = "The dashboard says that it is unconfirmed, until you remove that line from its tiles.\n";
-    if unsure.is_empty() { String::new() } else { format!("\n{}{said}", unsure.iter().map(line).collect::<String>()) }
 }
 
 /// `None`: the guess is right.
@@ -68,12 +61,13 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let tables = report_tables::find(&mut self.database, &report, &name, BTreeMap::new()).await?;
         let shape = ReportShape::new(&report, &tables.tables, &self.init.choices);
         let shape = shape.map_err(|reason| CommandFailure::failed(format!("{}: {reason}", file.display())))?;
-        self.write_report(&name, &shape, &tables, &[]).await
+        self.write_report(&name, &shape, &tables, UnconfirmedParts::default()).await
     }
 
     async fn guessed(&mut self) -> Outcome {
         let name = self.database.name(&self.init.table).await?;
         let (ShopGuess { schema, shop, query }, unsure) = self.confirmed(&name).await?;
+        let unconfirmed = UnconfirmedParts::new(unsure);
         let server = self.access.settings.kind;
         let report = query.as_ref().and_then(|query| Report::parse(&query.text(&schema, &name, server), server).ok());
         let known = BTreeMap::from([(name.clone(), schema.clone())]);
@@ -86,10 +80,10 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             shape.and_then(|(report, found)| ReportShape::new(report, &found.tables, &ColumnChoices::default()).ok());
         match shape.as_ref().zip(tables.as_ref()) {
             Some((shape, tables)) if query.is_some_and(|query| query.needs_view) => {
-                self.write_report(&name, shape, tables, &unsure).await
+                self.write_report(&name, shape, tables, unconfirmed).await
             }
             _ => {
-                self.write_proposal(&name, &schema, shop.map_err(CommandFailure::failed)?, shape.as_ref(), &unsure)
+                self.write_proposal(&name, &schema, shop.map_err(CommandFailure::failed)?, shape.as_ref(), unconfirmed)
                     .await
             }
         }
@@ -133,17 +127,19 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         names::plain_name(self.access.database.as_deref().unwrap_or(name), "shop")
     }
 
-    /// The query, unless it is the user's own, and its trial result.
-    async fn shown(&mut self, name: &str, shape: &ReportShape<'_>) -> String {
+    /// The query, unless it is the user's own, and its trial result. Adds the differences that the database shows.
+    async fn shown(&mut self, name: &str, shape: &ReportShape<'_>, unconfirmed: &mut UnconfirmedParts) -> String {
         let (calendar, now_us) =
             (Calendar::new(self.init.zone()).expect("it was checked"), Clock::System.now_ms() * 1_000);
         let server = self.database.zone().await.ok();
         let zone = server.map_or_else(|| calendar.name().to_owned(), |server| server.setting(&calendar, now_us));
-        let mut trial = report_tables::trial(&mut self.database, shape, name, &zone).await;
+        let TrialResult { sentence: trial, left_out } =
+            report_tables::trial(&mut self.database, shape, name, &zone).await;
         let difference =
             server.and_then(|server| server.difference(&calendar, now_us)).filter(|_| self.init.timezone.is_none());
-        trial
-            .extend(difference.map(|difference| format!("\n\nunsure: {difference}; --timezone names the shop's zone")));
+        unconfirmed.add_differences(difference.map(|it| format!("{it}; --timezone names the shop's zone")));
+        // In a guess, a row without a time is one that was not paid yet.
+        unconfirmed.add_differences(left_out.filter(|_| self.init.sql.is_some()));
         match self.init.sql {
             Some(_) => format!("\n{trial}\n"),
             None => format!(
@@ -159,7 +155,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         schema: &ShopSchema,
         ShopProposal { tables, mut remarks }: ShopProposal,
         shape: Option<&ReportShape<'_>>,
-        unsure: &[UnsureGuess],
+        mut unconfirmed: UnconfirmedParts,
     ) -> Outcome {
         let (places, tables): (Vec<usize>, Vec<TableProposal>) = tables.into_iter().unzip();
         let named =
@@ -170,23 +166,19 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             texts.extend(collation::captured(table, self.database.collations(name).await?));
         }
         let entries: Vec<_> = names.iter().zip(tables.iter().map(|table| table.name.as_str())).collect();
+        remarks.extend(collation::mismatch(&texts));
         let source = collation::section(&texts, &mut remarks) + &text::source(self.access, &entries, &grants);
-        let mut draft = Draft {
-            cluster: self.cluster(name),
-            sections: source,
-            tables,
-            remarks,
-            is_unconfirmed: !unsure.is_empty(),
-        };
-        let loaded = self.init.write(&draft)?;
-        let readiness = self.readiness(&loaded, &mut draft).await;
         let shown = match shape {
-            Some(shape) => self.shown(name, shape).await,
+            Some(shape) => self.shown(name, shape, &mut unconfirmed).await,
             None => String::new(),
         };
+        let warning = unconfirmed.heading();
+        let mut draft = Draft { cluster: self.cluster(name), sections: source, tables, remarks, warning };
+        let loaded = self.init.write(&draft)?;
+        let readiness = self.readiness(&loaded, &mut draft).await;
         let (summary, next) =
             (self.init.summary(&draft), self.init.next_commands(&draft, &loaded, self.access.export(), None));
-        self.init.say(&format!("{summary}{}{shown}{}{next}", rights(&grants), unsure_lines(unsure)))?;
+        self.init.say(&format!("{summary}{}{shown}{}{next}", rights(&grants), unconfirmed.lines()))?;
         readiness
     }
 
@@ -195,25 +187,32 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         name: &str,
         shape: &ReportShape<'_>,
         tables: &ReportTables,
-        unsure: &[UnsureGuess],
+        mut unconfirmed: UnconfirmedParts,
     ) -> Outcome {
         let (init, cluster, grants) = (self.init, self.cluster(name), self.database.grants(&tables.granted));
-        let draft_of = |definitions: &ReportDefinitions<'_>| {
+        let access = self.access;
+        let draft_of = |definitions: &ReportDefinitions<'_>, warning| {
             let entries: Vec<_> =
                 definitions.tables.iter().map(|table| (&table.read.name, table.name.as_str())).collect();
-            let mut remarks = shape.remarks.clone();
+            let mut remarks = shape.remarks.notes.clone();
             let collation = collation::section(&definitions.collated_columns(), &mut remarks);
-            let sections =
-                [collation, text::source(self.access, &entries, &grants), definitions.sections(!unsure.is_empty())]
-                    .concat();
+            let sections = [collation, text::source(access, &entries, &grants), definitions.sections(warning)].concat();
             Draft { cluster: cluster.clone(), sections, remarks, ..Draft::default() }
         };
-        let check =
-            |definitions: &ReportDefinitions<'_>| init.load(&draft_of(definitions)).map(drop).map_err(|it| it.message);
+        let check = |definitions: &ReportDefinitions<'_>| {
+            init.load(&draft_of(definitions, None)).map(drop).map_err(|it| it.message)
+        };
         let definitions = ReportDefinitions::new(shape, check)
             .map_err(|reason| CommandFailure::new(crate::failure::Exit::InvalidConfig, reason))?;
-        let mut draft = draft_of(&definitions);
-        draft.remarks.extend(definitions.remarks());
+        let mut differences = Vec::from_iter(shape.remarks.differences_in(init.zone()).cloned());
+        differences.extend(collation::mismatch(&definitions.collated_columns()));
+        // A guess is no query that the user has numbers from.
+        if init.sql.is_some() {
+            unconfirmed.add_differences(std::mem::take(&mut differences));
+        }
+        let shown = self.shown(name, shape, &mut unconfirmed).await;
+        let mut draft = draft_of(&definitions, unconfirmed.heading());
+        draft.remarks.extend(differences.into_iter().chain(definitions.remarks()));
         let loaded = init.write(&draft)?;
         let readiness = self.readiness(&loaded, &mut draft).await;
         let captured: Vec<_> = definitions
@@ -223,9 +222,9 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             .collect();
         let kept_by = if definitions.view.is_some() { "the maintained view" } else { "the metric" };
         let roles = report_tables::summary(shape, &captured, &format!("{kept_by} '{}'", definitions.name));
-        let (wrote, remarks, shown) = (init.wrote(), init.remarks(&draft), self.shown(name, shape).await);
+        let (wrote, remarks) = (init.wrote(), init.remarks(&draft));
         let next = init.next_with(&draft, &loaded, self.access.export(), vec![self.prove_command(&definitions)]);
-        init.say(&format!("{wrote}\n{roles}{remarks}{}{shown}{}{next}", rights(&grants), unsure_lines(unsure)))?;
+        init.say(&format!("{wrote}\n{roles}{remarks}{}{shown}{}{next}", rights(&grants), unconfirmed.lines()))?;
         readiness
     }
 

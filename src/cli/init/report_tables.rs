@@ -79,25 +79,47 @@ pub async fn find(
     if found.tables.is_empty() { Err(CommandFailure::failed("the query reads no table")) } else { Ok(found) }
 }
 
-/// What the report gives now, in a sentence.
-pub async fn trial(database: &mut impl SourceDatabase, shape: &ReportShape<'_>, usual: &str, zone: &str) -> String {
+/// What a report gives in the database now.
+pub struct TrialResult {
+    pub sentence: String,
+    /// Names the sales that have no seller or no day.
+    pub left_out: Option<String>,
+}
+
+pub async fn trial(
+    database: &mut impl SourceDatabase,
+    shape: &ReportShape<'_>,
+    usual: &str,
+    zone: &str,
+) -> TrialResult {
     let session = ReportSession { database: usual, zone, timeout: TRIAL_TIMEOUT };
-    let total = |row: &Vec<String>| {
-        let [currency, sellers, first, last, revenue] = &row[..] else { return None };
-        let sellers = if shape.seller.value.is_some() { format!(" of {sellers} sellers") } else { String::new() };
-        let revenue = format!("{:.2} {currency}", revenue.parse::<f64>().ok()?);
-        Some(format!("a revenue of {}{sellers}, from {first} to {last}", revenue.trim_end()))
-    };
-    match database
-        .report(&session, &shape.trial_query())
-        .await
-        .map(|rows| rows.iter().filter_map(total).collect::<Vec<_>>())
-    {
-        Ok(totals) if totals.is_empty() => "In the database it gives no revenue now.".into(),
-        Ok(totals) => format!("In the database it gives {}.", totals.join("; ")),
+    let rows = match database.report(&session, &shape.trial_query()).await {
+        Ok(rows) => rows,
         Err(failure) => {
-            format!("The database gave no trial result (it has {} s): {}", TRIAL_TIMEOUT.as_secs(), failure.message)
+            let seconds = TRIAL_TIMEOUT.as_secs();
+            let sentence = format!("The database gave no trial result (it has {seconds} s): {}", failure.message);
+            return TrialResult { sentence, left_out: None };
         }
+    };
+    let money = |amount: f64, currency: &str| format!("{amount:.2} {currency}").trim_end().to_owned();
+    let (mut totals, mut left_out) = (Vec::new(), Vec::new());
+    for row in &rows {
+        let [currency, sellers, first, last, revenue, unshown] = &row[..] else { continue };
+        let sellers = if shape.seller.value.is_some() { format!(" of {sellers} sellers") } else { String::new() };
+        let total = |revenue| format!("a revenue of {}{sellers}, from {first} to {last}", money(revenue, currency));
+        totals.extend(revenue.parse().ok().map(total));
+        left_out.extend(unshown.parse().ok().filter(|amount| *amount != 0.0).map(|amount| money(amount, currency)));
+    }
+    let totals = if totals.is_empty() { "no revenue now".into() } else { totals.join("; ") };
+    TrialResult {
+        sentence: format!("In the database it gives {totals}."),
+        left_out: (!left_out.is_empty()).then(|| {
+            format!(
+                "the query also gives {} without a seller or a day, which no dashboard shows. Give those sales one with \
+                 coalesce, or leave them out with `is not null`",
+                left_out.join(" and ")
+            )
+        }),
     }
 }
 

@@ -75,7 +75,7 @@ fn proposed(tables: &str, flags: &[&str]) -> String {
     };
     let names: Vec<String> = tables.iter().map(|table| format!("shop.{}", table.name)).collect();
     let source = format!("[[source]]\nname = 'db'\nkind = 'mysql'\nurl = 'mysql://me@db'\ntables = {names:?}\n");
-    let text = text::configuration("shop", "Europe/Berlin", &source, &tables, false);
+    let text = text::configuration("shop", "Europe/Berlin", &source, &tables, None);
     if let Err(error) = Loaded::new(Layers::new(Some(ConfigFile { file: "a.toml".into(), text: text.clone() }), [])) {
         panic!("{error}\n{text}");
     }

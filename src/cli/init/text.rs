@@ -44,7 +44,7 @@ pub fn configuration(
     zone: &str,
     source: &str,
     tables: &[TableProposal],
-    is_unconfirmed: bool,
+    warning: Option<dashboard::Wording>,
 ) -> String {
     let mut text = comment(
         "Written by `holdfast init`. It holds only what differs from the defaults; `holdfast config show` prints all.",
@@ -60,7 +60,7 @@ pub fn configuration(
         text.push_str(&table(proposal));
         text.extend(proposal.has_metric().then(|| metric(proposal)));
     }
-    text + &dashboard::sections(tables, is_unconfirmed)
+    text + &dashboard::sections(tables, warning)
 }
 
 /// One source, since only its tables inherit from each other and are read at one position. `tables`: each with its name in holdfast.

@@ -6,6 +6,7 @@ Then plain `init` gets shops that no table with inherited columns can give. hold
 import argparse
 import os
 import random
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -186,6 +187,26 @@ def check_report(shop: Marketplace, binary: str, report: Report, file: Path) -> 
         print(before.strip(), "|", prove(holdfast, file, 0).strip(), flush=True)
 
 
+def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
+    """The output and the dashboard both say it if a figure may differ, and only then."""
+    shop.database.sql("insert into payouts values (1, null, 5)")
+    payouts = "select seller_id, paid_on, sum(amount) from payouts where {} group by 1, 2"
+    warnings = {
+        "paid_on is not null": None,
+        "amount > 0": "unsure: the query also gives",
+        "paid_on is not null and sign(amount) = 1": "unsure: holdfast computes these by its own rules",
+    }
+    for condition, warning in warnings.items():
+        file.write_text(payouts.format(condition))
+        done = subprocess.run(
+            [binary, "init", shop.url, "--sql", file, "--output", "-"], capture_output=True, text=True, check=True
+        )
+        is_said = (warning or "unsure:") in done.stderr
+        is_shown = "may differ from the database's" in done.stdout
+        if not is_said == is_shown == bool(warning):
+            raise FailureError(f"with {condition}, the warning should be {warning}: {done.stderr}{done.stdout}")
+
+
 def check_guess(shop: Marketplace, binary: str, file: Path) -> None:
     """The seller is on the product, and the time on the order."""
     # The edited query below lacks these sales.
@@ -221,6 +242,7 @@ def main() -> None:
             for report in OF_BOTH + own:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)
+            check_warnings(shop, options.binary, file)
     print("all reports equal the database")
 
 

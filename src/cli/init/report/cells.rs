@@ -70,17 +70,19 @@ impl ReportShape<'_> {
         format!("with holdfast_report ({}) as ({}\n)", names.join(", "), self.report.written)
     }
 
-    /// One row for each currency: that, the number of sellers, the first and last day, and the revenue.
+    /// One row for each currency: that, the number of sellers, the first and last day, the revenue, and what no dashboard shows.
     pub fn trial_query(&self) -> String {
-        let (day, amount) = (format!("cast(c{} as date)", self.time.value), self.values[0].column);
+        let needed = [self.time.value].into_iter().chain(self.seller.value).map(|at| format!("c{at} is not null"));
+        let is_shown = Vec::from_iter(needed).join(" and ");
+        let shown = |value: String| format!("case when {is_shown} then {value} end");
+        let day = shown(format!("cast(c{} as date)", self.time.value));
+        let amount = format!("c{}", self.values[0].column);
         let currency = self.currency.value.map_or("''".into(), |column| format!("c{column}"));
-        let sellers = self.seller.value.map_or("1".into(), |column| format!("count(distinct c{column})"));
+        let sellers = self.seller.value.map_or("1".into(), |at| format!("count(distinct {})", shown(format!("c{at}"))));
         let groups = clause("group by", &Vec::from_iter(self.currency.value.map(|_| "1 order by 1".to_owned())), "");
-        let shown =
-            [self.time.value].into_iter().chain(self.seller.value).map(|column| format!("c{column} is not null"));
-        let filter = clause("where", &shown.collect::<Vec<_>>(), " and ");
-        let selected = format!("{currency}, {sellers}, min({day}), max({day}), sum(c{amount})");
-        format!("{} select {selected} from holdfast_report{filter}{groups} limit 10", self.as_with_query())
+        let sums = format!("sum({}), sum(case when not ({is_shown}) then {amount} end)", shown(amount.clone()));
+        let selected = format!("{currency}, {sellers}, min({day}), max({day}), {sums}");
+        format!("{} select {selected} from holdfast_report{groups} limit 10", self.as_with_query())
     }
 
     pub fn database_query(&self, choice: &CellChoice) -> String {

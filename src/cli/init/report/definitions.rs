@@ -19,7 +19,7 @@ use super::shape::{ReportShape, RowsForm, place_name, within_day};
 use super::syntax::{any_part, as_call, as_column, bare, first_select, number};
 use super::{ReadTable, dialect_of};
 use crate::init::collation::CollatedColumn;
-use crate::init::dashboard::{label, merchant_wording, overview};
+use crate::init::dashboard::{Wording, label, merchant_wording, overview};
 use crate::init::names::{plain_name, sql_name, unique};
 use crate::init::survey::SurveyedColumn;
 use crate::init::text::{comment, list, setting, string};
@@ -261,7 +261,7 @@ impl<'a> ReportDefinitions<'a> {
     }
 
     /// All after the `[[source]]`.
-    pub fn sections(&self, is_unconfirmed: bool) -> String {
+    pub fn sections(&self, warning: Option<Wording>) -> String {
         let tables: String = self.tables.iter().map(|table| self.table_section(table)).collect();
         [
             tables,
@@ -269,7 +269,7 @@ impl<'a> ReportDefinitions<'a> {
             self.metric(),
             self.money(),
             self.measures(),
-            self.dashboard(is_unconfirmed),
+            self.dashboard(warning),
         ]
         .concat()
     }
@@ -346,7 +346,7 @@ impl<'a> ReportDefinitions<'a> {
         text
     }
 
-    fn dashboard(&self, is_unconfirmed: bool) -> String {
+    fn dashboard(&self, warning: Option<Wording>) -> String {
         let name = |column: usize| &self.shape.columns[column].name;
         let figures: Vec<&String> = self.shape.values.iter().map(|value| name(value.column)).collect();
         let (main, mut text) = (string(figures[0]), String::new());
@@ -357,7 +357,7 @@ impl<'a> ReportDefinitions<'a> {
             text += &format!("\n[dimension.{owner}]\n{}", label(merchant_wording(owner).unwrap_or(("Seller", "卖家"))));
             tiles.push(format!("ranking = {main}, by = {}, limit = 10", string(owner)));
         }
-        text + &overview(&tiles, &[], is_unconfirmed)
+        text + &overview(&tiles, &[], warning)
     }
 }
 

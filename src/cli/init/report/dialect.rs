@@ -18,6 +18,7 @@ use sqlparser::ast::{
 use super::formula::has_aggregate;
 use super::kinds::{ReportScope, ValueKind};
 use super::quotients::{RoundedQuotients, coarsely_rounded};
+use super::remarks::ReportRemarks;
 use super::source_types::SourceTypes;
 use super::syntax::{
     as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, selected_value, selects, text,
@@ -30,15 +31,15 @@ const ANY_SCALE: i64 = 9;
 struct Rewriter<'a> {
     scope: &'a ReportScope<'a>,
     server: SourceKind,
-    remarks: &'a mut Vec<String>,
+    remarks: &'a mut ReportRemarks,
     /// As in `RoundedQuotients`.
     rounded: Option<Expr>,
 }
 
 /// Its names are still the database's.
-pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut Vec<String>) -> Result<Query, String> {
+pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut ReportRemarks) -> Result<Query, String> {
     let mut query = report.query.clone();
-    remarks.extend(unchecked::remark(report, scope));
+    remarks.differences.extend(unchecked::remark(report, scope));
     query
         .visit(&mut Rewriter { scope, server: report.server, remarks, rounded: None })
         .break_value()
@@ -50,7 +51,7 @@ impl VisitorMut for Rewriter<'_> {
     type Break = String;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<String> {
-        self.remarks.extend(padding::union_remarks(query, self.scope));
+        self.remarks.differences.extend(padding::union_remarks(query, self.scope));
         let mut withs = query.with.iter().flat_map(|with| &with.cte_tables);
         withs.try_for_each(|with| check_column_list(&with.alias, Some(&with.query)))
     }
@@ -131,15 +132,15 @@ impl Rewriter<'_> {
         expand_array_constant(expr, self.scope)?;
         let types = SourceTypes { scope: self.scope, server: self.server };
         types.refusal(expr).map_or(Ok(()), Err)?;
-        self.remarks.extend(types.remark(expr));
+        self.remarks.differences.extend(types.remark(expr));
         let quotients = RoundedQuotients { scope: self.scope, server: self.server, rounded: self.rounded.as_ref() };
-        self.remarks.extend(quotients.remark(expr));
+        self.remarks.differences.extend(quotients.remark(expr));
         // An argument is visited right after its call.
         if !matches!(expr, Expr::Nested(_)) {
             self.rounded = coarsely_rounded(expr).cloned();
         }
-        self.remarks.extend(times::fraction_remark(expr, self.scope, self.server));
-        self.remarks.extend(times::clock_change_remark(expr, self.scope));
+        self.remarks.differences.extend(times::fraction_remark(expr, self.scope, self.server));
+        self.remarks.clock_differences.extend(times::clock_change_remark(expr, self.scope));
         if self.server != SourceKind::Postgres {
             times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
             times::zero_date_to_null(expr, self.scope)?;
@@ -156,7 +157,7 @@ impl Rewriter<'_> {
         times::cut_constants_to_dates(expr, self.scope);
         times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
         times::zone_refusal(expr, self.scope, self.server).map_or(Ok(()), Err)?;
-        self.remarks.extend(padding::trim_partners(expr, self.scope));
+        self.remarks.differences.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)
     }
 
@@ -187,8 +188,9 @@ impl Rewriter<'_> {
         let found = *self.scope.columns(name).first().filter(|_| self.scope.kind(name) == Some(ValueKind::Text))?;
         let (column, name) =
             self.scope.tables[found.table].collations.iter().find(|(column, _)| *column == found.column.name)?;
-        let unknown =
-            |_: &_| self.remarks.push(format!("'{column}' is compared by its bytes, since holdfast lacks {name}"));
+        let unknown = |_: &_| {
+            self.remarks.differences.push(format!("'{column}' is compared by its bytes, since holdfast lacks {name}"))
+        };
         name.parse::<Collation>().inspect_err(unknown).ok().filter(|collation| !collation.is_bytes())
     }
 
@@ -209,7 +211,7 @@ impl Rewriter<'_> {
                         "@> {right} also finds its values in an array within an array, and numbers that differ only after 15 digits; the database does not"
                     )
                 };
-                self.remarks.extend(found.may_find_more.then(remark));
+                self.remarks.differences.extend(found.may_find_more.then(remark));
                 Some(found.condition)
             }
             Expr::AnyOp { left, compare_op: Eq, right, .. } => in_list(left, right, false),
@@ -238,10 +240,11 @@ impl Rewriter<'_> {
         }
         let [Some(left), Some(right)] = sides else {
             self.remarks
+                .differences
                 .push(format!("{quotient} keeps its fraction. If both sides are whole numbers, the database drops it"));
             return None;
         };
-        self.remarks.push(format!("{quotient} drops its remainder, as in the database"));
+        self.remarks.notes.push(format!("{quotient} drops its remainder, as in the database"));
         let kind = if left.max(right) == ValueKind::Int { DataType::Int(None) } else { DataType::BigInt(None) };
         Some(cast(call("trunc", [quotient.clone()]), kind))
     }
@@ -252,7 +255,9 @@ impl Rewriter<'_> {
         self.scope.kind(value).filter(|kind| *kind == ValueKind::Double)?;
         // Within a choice, a total would not be known to add up over days.
         if has_aggregate(value) {
-            self.remarks.push(format!("a half of {value} is rounded away from zero; the database rounds it to even"));
+            self.remarks
+                .differences
+                .push(format!("a half of {value} is rounded away from zero; the database rounds it to even"));
             return None;
         }
         let value = Expr::Nested(Box::new(value.clone()));
@@ -272,7 +277,7 @@ impl Rewriter<'_> {
                     Some(ValueKind::Decimal) => return Some(Expr::Nested(Box::new(bare(expr).clone()))),
                     Some(ValueKind::Int | ValueKind::BigInt) => decimal(0),
                     _ => {
-                        self.remarks.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
+                        self.remarks.differences.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
                         decimal(ANY_SCALE)
                     }
                 }

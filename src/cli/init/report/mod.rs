@@ -18,6 +18,7 @@ mod nulls;
 mod operands;
 mod padding;
 mod quotients;
+mod remarks;
 pub mod shape;
 mod source_types;
 mod subqueries;

@@ -12,6 +12,7 @@ use super::grouping::ReportGrouping;
 use super::kinds::{ReportScope, ValueKind};
 use super::nulls::RequiredTables;
 use super::quotients::rounds_total_to_cents;
+use super::remarks::ReportRemarks;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select, selects};
 use super::{ReadTable, Report, dialect, times};
 use crate::ingest_file::listed;
@@ -62,7 +63,7 @@ pub struct ReportShape<'a> {
     /// The revenue is first.
     pub values: Vec<ReportValue>,
     pub amount_reason: String,
-    pub remarks: Vec<String>,
+    pub remarks: ReportRemarks,
 }
 
 /// Of a column of the report, in a query over all of it.
@@ -243,7 +244,7 @@ impl RoleChoice<'_> {
 
 impl<'a> ReportShape<'a> {
     pub fn new(report: &'a Report, tables: &'a [ReadTable], choices: &ColumnChoices) -> Result<Self, String> {
-        let (scope, mut remarks) = (ReportScope::new(report, tables), Vec::new());
+        let (scope, mut remarks) = (ReportScope::new(report, tables), ReportRemarks::default());
         let mut query = dialect::rewritten(report, &scope, &mut remarks)?;
         expand_star(&mut query);
         if query.limit_clause.is_some() || query.fetch.is_some() {
@@ -302,8 +303,10 @@ impl<'a> ReportShape<'a> {
         };
         shape.take_values([amount.value].into_iter().chain(others).collect(), is_grouped)?;
         shape.name_columns();
-        let remarks = [shape.ignored_currency(), shape.left_out(), shape.uncollated_count(), shape.zero_dates()];
-        shape.remarks.extend(remarks.into_iter().flatten());
+        let notes = [shape.ignored_currency(), shape.left_out()];
+        shape.remarks.notes.extend(notes.into_iter().flatten());
+        let differences = [shape.uncollated_count(), shape.zero_dates()];
+        shape.remarks.differences.extend(differences.into_iter().flatten());
         Ok(shape)
     }
 
@@ -383,11 +386,11 @@ impl<'a> ReportShape<'a> {
         };
         let null_remarks = self.null_remarks(&columns);
         let can_ungroup = is_grouped && null_remarks.is_empty() && self.can_ungroup();
-        self.remarks.extend(null_remarks);
+        self.remarks.notes.extend(null_remarks);
         if let Some(values) = columns.iter().map(value).collect::<Option<_>>().filter(|_| can_ungroup) {
             (self.form, self.values) = (RowsForm::Ungrouped, values);
-            self.remarks.extend(self.unrounded());
-            self.remarks.extend(self.regrouped());
+            self.remarks.differences.extend(self.unrounded());
+            self.remarks.differences.extend(self.regrouped());
             return Ok(());
         }
         let sum = |column| ReportValue { column, formula: ValueFormula::of_all("sum", Some(place_name(column))) };
@@ -395,7 +398,7 @@ impl<'a> ReportShape<'a> {
             columns.into_iter().filter(|at| !is_grouped || adds_up(&self.columns[*at].expr)).map(sum).collect();
         if is_grouped {
             self.form = RowsForm::Groups;
-            self.remarks.push(
+            self.remarks.notes.push(
                 "the view keeps the query's groups, since a metric cannot compute them. A group may have 100,000 rows"
                     .into(),
             );

@@ -62,10 +62,13 @@ fn defined_for(server: SourceKind, sql: &str) -> String {
         let tables: Vec<_> = report.tables().iter().map(|named| read_table(&named.table)).collect();
         let shape = ReportShape::new(&report, &tables, &ColumnChoices::default())?;
         let check = |definitions: &ReportDefinitions<'_>| {
-            let file = ConfigFile { file: "a.toml".into(), text: definitions.sections(false) };
+            let file = ConfigFile { file: "a.toml".into(), text: definitions.sections(None) };
             Loaded::new(Layers::new(Some(file), [])).map(drop).map_err(|error| error.to_string())
         };
-        Ok::<_, String>(ReportDefinitions::new(&shape, check)?.sections(false) + &shape.remarks.join("\n"))
+        let differences: String =
+            shape.remarks.differences_in("Europe/Berlin").map(|it| format!("unsure: {it}\n")).collect();
+        let sections = ReportDefinitions::new(&shape, check)?.sections(None);
+        Ok::<_, String>(format!("{sections}{differences}{}", shape.remarks.notes.join("\n")))
     };
     define().unwrap_or_else(|error| format!("error: {error}"))
 }
@@ -538,6 +541,17 @@ fn a_seller_has_one_cell_whichever_spelling_each_side_shows() {
         spellings.unified(Cells::from([(name, vec!["11".into()])]))
     });
     assert_eq!(database, holdfast);
+}
+
+#[test]
+fn a_report_is_unsure_only_where_a_figure_may_differ() {
+    for condition in
+        ["email = 'a'", "note < 'm'", "md5(note) = 'a'", "extract(hour from paid_at) = 2", "floor(total / 3 * 3) = 1"]
+    {
+        assert_has(&sales_where(condition), &["unsure: "]);
+    }
+    let same = "select seller_id, date(paid_at), sum(cents / 100) - sum(refunded) from orders group by 1, 2";
+    assert_has(same, &["drops its remainder", "counts nothing", "keeps the query's groups", "!unsure: "]);
 }
 
 #[test]

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// An owner that has been silent for longer does not hold the others at its commit.
 pub const SILENT_MS: i64 = 2_000;
+/// The same if the view has an input without an owner. All its answers are as old as the silent owner's last listing anyway.
+pub const SHARED_SILENT_MS: i64 = 8_000;
 /// How long a view waits for a new owner to catch up. After a restore it never does.
 pub const REPLAY_MS: i64 = 20_000;
 
@@ -147,9 +149,9 @@ impl ArchiveFollower {
         followed.iter_mut().zip(tables).map(|(rows, listing)| rows.follow(listing)).collect()
     }
 
-    /// The last one that all owners have reached (design V7).
-    pub fn common_commit(&self, now_ms: i64) -> Option<Commit> {
-        let recent = self.news.iter().flatten().filter(|news| (now_ms - news.heard_ms).abs() < SILENT_MS);
+    /// The last one that all owners have reached (design V7). Those do not count that have been silent for `silent_ms`.
+    pub fn common_commit(&self, now_ms: i64, silent_ms: i64) -> Option<Commit> {
+        let recent = self.news.iter().flatten().filter(|news| (now_ms - news.heard_ms).abs() < silent_ms);
         let shared = recent.map(|news| news.shown).reduce(|one, other| one?.shared_with(other?));
         shared.flatten().map(|shown| shown.reached)
     }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::ViewLimits;
 use super::backlog::{DueFiles, ViewBacklog};
 use super::dataflow::Dataflow;
-use super::follower::{ArchiveFollower, FollowedRows, TablePart};
+use super::follower::{ArchiveFollower, FollowedRows, SHARED_SILENT_MS, SILENT_MS, TablePart};
 use super::owed::OwedShare;
 use super::publisher::{PublishedState, ViewPublisher};
 use super::store::ViewStore;
@@ -169,7 +169,9 @@ impl<S: ViewStore> ViewMaintainer<S> {
 
     /// One for each partition.
     pub fn queries(&self, now_ms: i64) -> Vec<(PartitionId, ListingQuery)> {
-        let (view, commit) = (&self.dataflow.view, self.follower.common_commit(now_ms));
+        let view = &self.dataflow.view;
+        let silent_ms = if view.inputs.iter().all(|input| input.has_owner()) { SILENT_MS } else { SHARED_SILENT_MS };
+        let commit = self.follower.common_commit(now_ms, silent_ms);
         let fingerprint = view.fingerprint();
         let query = |partition| {
             let known = self.follower.news(partition).map(|news| news.cursor);

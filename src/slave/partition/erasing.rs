@@ -18,6 +18,7 @@ use crate::emission::SinkWriter;
 use crate::fold::states::BlockStates;
 use crate::state::AggregateState;
 use crate::state::erasure::{Erasure, ErasureStage};
+use crate::state::undo_log::UndoLogs;
 
 /// How often an erasure asks for a snapshot, at most.
 const HURRY_MS: i64 = 3_000;
@@ -25,7 +26,7 @@ const HURRY_MS: i64 = 3_000;
 impl Partition {
     /// Takes what is deleted out of memory, if that is news to the state.
     pub(super) fn notice_deletions(&mut self, now_ms: i64) {
-        let AggregateState { deleted_keys, archive, key_index, retractions, receipts, erasure, views, .. } =
+        let AggregateState { deleted_keys, archive, key_index, retractions, receipts, erasure, views, undo, .. } =
             &mut self.state;
         if deleted_keys.len() == self.deleted_keys.len() {
             return;
@@ -37,6 +38,7 @@ impl Partition {
         receipts.erase();
         views.forget_steps();
         if deleted_keys.len() > erasure.keys {
+            *undo = UndoLogs::default();
             *erasure = Erasure { keys: deleted_keys.len(), noticed_ms: now_ms, ..Erasure::default() };
         }
         self.note_unknown_change();

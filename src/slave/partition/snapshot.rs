@@ -20,7 +20,7 @@ use thiserror::Error;
 
 use super::snapshot_forms::{
     AWAITED_MARKS, BODY_DIGESTS, Body, FORM, FORM_UNCOMPRESSED, FORM_WITHHELD, FORM_WITHOUT_PENDING, Parts, Pending,
-    RowDoubts, Rows, SKIPPED_REQUESTS, SnapshotHeader, UnsentDefinitions, VIEW_TABLES, form_of,
+    RowDoubts, Rows, SKIPPED_REQUESTS, SnapshotHeader, UNDO_LOGS, UnsentDefinitions, VIEW_TABLES, form_of,
 };
 use super::watermarks::Watermarks;
 use crate::archive::Archive;
@@ -122,7 +122,7 @@ pub fn encode(
             let parts = (checkpoints, removed, rows, key_index, closed, body, publication, pending);
             let parts = (parts, (doubts, &state.receipts), state.fold.zones.snapshot(catalog), omitted);
             let body = match state.cluster_version.has_sections() {
-                true => compressed(number, &(parts, sections_of(state))),
+                true => compressed(number, &(parts, sections_of(catalog, state))),
                 false => compressed(number, &parts),
             };
             (form_of(state.cluster_version), body.expect("compressing in memory does not fail"))
@@ -138,7 +138,7 @@ fn doubt_erasure(state: &mut AggregateState) {
     state.closed.doubt_erasure();
 }
 
-fn sections_of(state: &AggregateState) -> Sections {
+fn sections_of(catalog: &Catalog, state: &AggregateState) -> Sections {
     let mut sections = Sections::default();
     let row_doubts = RowDoubts {
         retractions: state.retractions.snapshot(),
@@ -149,6 +149,7 @@ fn sections_of(state: &AggregateState) -> Sections {
     sections.put(AWAITED_MARKS, &state.marks);
     sections.put(SKIPPED_REQUESTS, &state.skipped);
     sections.put(VIEW_TABLES, &state.views);
+    sections.put(UNDO_LOGS, &state.undo.saved(catalog));
     sections.put(BODY_DIGESTS, &state.receipts.bodies);
     sections
 }
@@ -264,6 +265,7 @@ pub fn decode(catalog: &Catalog, bytes: &[u8]) -> Result<DecodedSnapshot, Snapsh
         marks: parts.marks,
         skipped: parts.skipped,
         views: parts.views.without_dropped(catalog),
+        undo: parts.undo.restored(catalog),
         ..AggregateState::new(catalog)
     };
     for (name, lost) in state.closed.lost() {

@@ -36,6 +36,7 @@ use crate::state::erasure::Erasure;
 use crate::state::gap_ledger::GapLedger;
 use crate::state::receipts::{BodyDigests, Receipts};
 use crate::state::skipped_requests::SkippedRequests;
+use crate::state::undo_log::UndoLogs;
 use crate::state::view_tables::ViewTables;
 
 /// From 0.3.0 on, each cluster version has one form. So an owner that is behind waits, and takes no snapshot for damaged.
@@ -113,6 +114,7 @@ pub(super) const AWAITED_MARKS: SectionTag<AwaitedMarks> = SectionTag::required(
 pub(super) const SKIPPED_REQUESTS: SectionTag<SkippedRequests> = SectionTag::required(41);
 pub(super) const BODY_DIGESTS: SectionTag<BodyDigests> = SectionTag::ignorable(42);
 pub(super) const VIEW_TABLES: SectionTag<ViewTables> = SectionTag::required(50);
+pub(super) const UNDO_LOGS: SectionTag<UndoLogs> = SectionTag::ignorable(51);
 
 /// Decoded first: only then is it known how to decode the rest.
 #[derive(Serialize, Deserialize)]
@@ -139,6 +141,7 @@ pub(super) struct Parts {
     pub marks: AwaitedMarks,
     pub skipped: SkippedRequests,
     pub views: ViewTables,
+    pub undo: UndoLogs,
     pub zones: Option<ZoneLedgerSnapshot>,
     pub row_doubts: RowDoubts,
     pub cluster_version: ClusterVersion,
@@ -206,6 +209,7 @@ impl Parts {
             marks: AwaitedMarks::default(),
             skipped: SkippedRequests::default(),
             views: ViewTables::default(),
+            undo: UndoLogs::default(),
             cluster_version: ClusterVersion::POSITIONAL,
         }
     }
@@ -288,6 +292,7 @@ impl Parts {
         let mut receipts: Receipts = receipts;
         receipts.bodies = sections.take(BODY_DIGESTS)?;
         let views = sections.take(VIEW_TABLES)?;
+        let undo = sections.take(UNDO_LOGS)?;
         sections.finish()?;
         Ok(Self {
             checkpoints,
@@ -305,6 +310,7 @@ impl Parts {
             marks,
             skipped,
             views,
+            undo,
             cluster_version,
         })
     }

@@ -1,7 +1,7 @@
 //! The last commit of each source that a partition has reached, and the rows by which it can go back to earlier ones. Pure.
 //!
 //! Invariant: a source's log has every counted row after its `since`. Whatever else changes its tables ends the log, and the next commit
-//! marker begins another. No snapshot has it.
+//! marker begins another. A snapshot has its latest part, if there are maintained views: they lag while owners move, and queries go back to them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use holdfast_model::applied::Applied;
 use holdfast_model::batch::Batch;
 use holdfast_model::catalog::Catalog;
+use holdfast_model::codec;
 use holdfast_model::commit::{Commit, CommitMarker, ShownCommits, SourceCommits, TimelineId};
 use holdfast_model::id::{Key, SourceId};
 use holdfast_model::position::Position;
@@ -20,15 +21,18 @@ use holdfast_model::rows::{Compression, POSITION, body_schema, decode_table_rows
 use holdfast_model::schema::Table;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
+use serde::{Deserialize, Serialize};
 
 /// Longer than a query runs by default.
 const KEPT_MS: i64 = 15_000;
+/// Of all logs in a snapshot.
+const SAVED_BYTES: usize = 256 << 10;
 
 /// By source.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UndoLogs(BTreeMap<Arc<str>, UndoLog>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct UndoLog {
     /// Those of the timeline.
     streams: BTreeSet<SourceId>,
@@ -41,15 +45,19 @@ struct UndoLog {
     bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct LoggedBatch {
     table: Arc<str>,
+    /// The table's `typed_fingerprint`.
+    schema: u64,
     first: Position,
     last: Position,
     rows: usize,
     /// With weights and positions.
+    #[serde(with = "codec::byte_string")]
     body: Bytes,
     /// When `trim` first saw it, Unix milliseconds.
+    #[serde(skip)]
     seen_ms: Option<i64>,
 }
 
@@ -59,7 +67,37 @@ impl LoggedBatch {
     }
 }
 
+impl UndoLog {
+    fn drop_oldest(&mut self) {
+        let Some(oldest) = self.batches.pop_front() else { return };
+        self.since = self.since.max(oldest.last);
+        self.bytes -= oldest.bytes();
+    }
+}
+
 impl UndoLogs {
+    /// For a snapshot.
+    pub fn saved(&self, catalog: &Catalog) -> Self {
+        if !catalog.tables().iter().any(|table| table.is_of_view()) {
+            return Self::default();
+        }
+        let mut logs = self.0.clone();
+        for log in logs.values_mut() {
+            while log.bytes > SAVED_BYTES / self.0.len() {
+                log.drop_oldest();
+            }
+        }
+        Self(logs)
+    }
+
+    /// The inverse of `saved`. Rows of a table that has other columns by now cannot be undone.
+    pub fn restored(mut self, catalog: &Catalog) -> Self {
+        let fits =
+            |batch: &LoggedBatch| catalog.table(&batch.table).is_some_and(|it| it.typed_fingerprint() == batch.schema);
+        self.0.retain(|_, log| log.batches.iter().all(fits));
+        self
+    }
+
     /// `rows`: those of the batch that count now.
     pub fn add_rows(&mut self, table: &Table, (batch, rows): (&Batch, &RecordBatch), deleted_keys: &BTreeSet<Key>) {
         let Some(log) = self.0.values_mut().find(|log| log.streams.contains(&batch.header.source)) else { return };
@@ -74,7 +112,15 @@ impl UndoLogs {
             true => Bytes::copy_from_slice(&batch.body),
             false => encode_rows(&rows, Compression::Lz4).into(),
         };
-        let logged = LoggedBatch { table: table.name.clone(), first, last, rows: rows.num_rows(), body, seen_ms: None };
+        let logged = LoggedBatch {
+            table: table.name.clone(),
+            schema: table.typed_fingerprint(),
+            first,
+            last,
+            rows: rows.num_rows(),
+            body,
+            seen_ms: None,
+        };
         (log.last_row, log.bytes) = (log.last_row.max(last), log.bytes + logged.bytes());
         log.batches.push_back(logged);
     }
@@ -123,8 +169,7 @@ impl UndoLogs {
             while let Some(oldest) = log.batches.front()
                 && (log.bytes > share || oldest.seen_ms < Some(now_ms - KEPT_MS) && oldest.last <= log.reached.position)
             {
-                (log.since, log.bytes) = (log.since.max(oldest.last), log.bytes - oldest.bytes());
-                log.batches.pop_front();
+                log.drop_oldest();
             }
         }
     }

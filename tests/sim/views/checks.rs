@@ -26,7 +26,7 @@ pub struct ViewAnswer {
     exact_sellers: Vec<i64>,
     pub is_exact: bool,
     pub as_of_ms: i64,
-    commit: Option<Commit>,
+    pub commit: Option<Commit>,
 }
 
 /// `None`: the owner does not answer now.

@@ -14,6 +14,7 @@ mod plain;
 mod run;
 mod task;
 
+use holdfast::model::commit::ShownCommits;
 use holdfast::model::id::PartitionId;
 
 use self::generator::SqlGenerator;
@@ -109,11 +110,12 @@ fn v2_a_view_goes_back_with_a_new_owner_only_once_that_has_had_20_seconds_to_cat
     assert!(Some(old.as_of_ms) < before.as_of_ms);
 }
 
+fn has_shared_input(run: &ViewRun) -> bool {
+    run.cluster.catalog.maintained_view(VIEW).unwrap().inputs.iter().any(|input| !input.has_owner())
+}
+
 #[test]
 fn v2_a_new_task_publishes_nothing_for_20_seconds_while_one_owner_is_far_behind() {
-    let has_shared_input = |run: &ViewRun| {
-        run.cluster.catalog.maintained_view(VIEW).unwrap().inputs.iter().any(|input| !input.has_owner())
-    };
     let mut run = (0..).map(|seed| ViewRun::new(seed, None)).find(has_shared_input).unwrap();
     run.converge().unwrap();
     run.replace_task();
@@ -127,6 +129,40 @@ fn v2_a_new_task_publishes_nothing_for_20_seconds_while_one_owner_is_far_behind(
         (0..100).any(|_| !run.task.work(&run.cluster, &mut random, run.now_ms + after_ms).unwrap().is_empty())
     };
     assert_eq!([0, 19_000, 20_000].map(&mut publishes), [false, false, true]);
+}
+
+/// Its view is at a commit, and has an input without an owner.
+fn run_at_commit() -> ViewRun {
+    let mut runs = (0..100).map(|seed| ViewRun::new(seed, None));
+    let fits = |run: &ViewRun| has_shared_input(run) && run.cluster.catalog.only_source(VIEW).is_some();
+    let mut run = runs.find(fits).unwrap();
+    run.converge().unwrap();
+    run
+}
+
+#[test]
+fn v7_a_new_owner_can_go_back_to_the_commit_of_a_view_whose_task_is_away() {
+    let mut run = run_at_commit();
+    let partition = PartitionId(0);
+    let input = run.cluster.catalog.maintained_view(VIEW).unwrap().inputs[0].name.clone();
+    // Long enough for a snapshot.
+    run.change_without_task(9_000);
+    let commit = checks::answer(&mut run.cluster, partition, None).unwrap().commit.unwrap();
+    let assert_goes_back = |run: &mut ViewRun| {
+        let read = run.cluster.owner(partition).archived_rows_at(&input, commit).unwrap();
+        assert_eq!(ShownCommits::of(&read.record, "db"), Some(ShownCommits::only(commit)));
+    };
+    assert_goes_back(&mut run);
+    run.cluster.restart(partition);
+    run.change_without_task(1_000);
+    assert_goes_back(&mut run);
+}
+
+#[test]
+fn v7_a_view_with_a_shared_input_stays_at_its_commit_for_8_seconds_while_owners_are_silent() {
+    let run = run_at_commit();
+    let is_at_commit = |after_ms| run.task.maintainer.queries(run.now_ms + after_ms)[0].1.commit.is_some();
+    assert_eq!([0, 7_900, 8_000].map(is_at_commit), [true, true, false]);
 }
 
 /// Do the rows of one seller in tables with an owner change what the plain query gives for another?

@@ -128,6 +128,18 @@ impl ViewRun {
         (0..QUIET_TICKS).for_each(|_| self.advance(false));
     }
 
+    /// Rows change and are counted, while the view's task is away.
+    pub fn change_without_task(&mut self, duration_ms: i64) {
+        for _ in 0..duration_ms / TICK_MS {
+            self.now_ms += TICK_MS;
+            self.market.transact(&mut self.random, self.now_ms);
+            for (partition, batch) in self.feed.batches(&self.market, &self.cluster.catalog, self.now_ms, None) {
+                self.cluster.publish(partition, batch);
+            }
+            self.cluster.tick(self.now_ms);
+        }
+    }
+
     pub fn verify(&mut self) {
         if self.task.maintainer.can_verify() {
             self.task.maintainer.begin_verification(MemoryStore::default(), self.cluster.deleted_keys.clone()).unwrap();

@@ -14,6 +14,9 @@ use super::events::SessionId;
 use crate::catalog::ClusterCatalog;
 use crate::catalog::command::Move;
 
+/// So long a handover that only balances loads may be postponed.
+const MOST_POSTPONED_MS: i64 = 10_000;
+
 #[derive(Debug, Clone)]
 struct Handover {
     from: NodeName,
@@ -21,6 +24,8 @@ struct Handover {
     /// When the owner was asked for the release.
     asked_ms: Option<i64>,
     released: bool,
+    /// When it was first postponed.
+    postponed_ms: Option<i64>,
 }
 
 impl Handover {
@@ -62,7 +67,8 @@ impl Handovers {
     }
 
     pub fn begin(&mut self, from: NodeName, step: Move) {
-        self.pending.insert(step.task.clone(), Handover { from, step, asked_ms: None, released: false });
+        self.pending
+            .insert(step.task.clone(), Handover { from, step, asked_ms: None, released: false, postponed_ms: None });
     }
 
     /// Another plan for a task with a pending handover. Returns the move if it needs no handover any more: the owner
@@ -96,7 +102,10 @@ impl Handovers {
     /// The owner has released a task that it is to keep, as far as this controller knows: the task gets a new epoch.
     pub fn reassign(&mut self, now_ms: i64, node: &NodeName, step: Move) {
         let asked_ms = Some(now_ms);
-        self.pending.insert(step.task.clone(), Handover { from: node.clone(), step, asked_ms, released: true });
+        self.pending.insert(
+            step.task.clone(),
+            Handover { from: node.clone(), step, asked_ms, released: true, postponed_ms: None },
+        );
     }
 
     /// Drops handovers of tasks that have another epoch or owner by now.
@@ -107,11 +116,12 @@ impl Handovers {
         });
     }
 
-    /// Asks owners for releases, up to the limit of each.
+    /// Asks owners for releases, up to the limit of each. `can_wait`: should this move away from that owner be postponed?
     pub fn request_releases(
         &mut self,
         now_ms: i64,
         session: impl Fn(&NodeName) -> Option<SessionId>,
+        can_wait: impl Fn(&NodeName, &Move) -> bool,
     ) -> Vec<(SessionId, FromMaster)> {
         let mut open: BTreeMap<NodeName, usize> = BTreeMap::new();
         for handover in self.pending.values().filter(|it| it.asked_ms.is_some()) {
@@ -119,6 +129,11 @@ impl Handovers {
         }
         let mut messages = Vec::new();
         for (task, handover) in self.pending.iter_mut().filter(|(_, it)| it.asked_ms.is_none()) {
+            if can_wait(&handover.from, &handover.step)
+                && (now_ms - *handover.postponed_ms.get_or_insert(now_ms)).abs() < MOST_POSTPONED_MS
+            {
+                continue;
+            }
             let open = open.entry(handover.from.clone()).or_default();
             let Some(session) = session(&handover.from).filter(|_| *open < self.concurrency) else { continue };
             *open += 1;
@@ -160,9 +175,9 @@ mod tests {
     #[test]
     fn an_owner_lets_go_of_a_few_tasks_at_a_time() {
         let mut handovers = handovers();
-        assert_eq!(handovers.request_releases(0, |_| None), []);
-        assert_eq!(handovers.request_releases(0, |_| Some(7)).len(), 2);
-        assert_eq!(handovers.request_releases(1, |_| Some(7)).len(), 0);
+        assert_eq!(handovers.request_releases(0, |_| None, |_, _| false), []);
+        assert_eq!(handovers.request_releases(0, |_| Some(7), |_, _| false).len(), 2);
+        assert_eq!(handovers.request_releases(1, |_| Some(7), |_, _| false).len(), 0);
         assert!(handovers.due(1_999).is_empty());
         let first = step(0, "b");
         assert!(!handovers.released(&NodeName::new("a"), &first.task, 9), "another epoch");
@@ -172,9 +187,17 @@ mod tests {
     }
 
     #[test]
+    fn a_handover_that_can_wait_is_postponed_for_ten_seconds_at_most() {
+        let mut handovers = handovers();
+        let is_later = |_: &NodeName, step: &Move| step.task != Task::Compute(PartitionId(0));
+        let asked = [500, 10_499, 10_500].map(|now_ms| handovers.request_releases(now_ms, |_| Some(7), is_later).len());
+        assert_eq!(asked, [1, 0, 1]);
+    }
+
+    #[test]
     fn a_task_that_stays_after_all_gets_a_new_epoch_if_its_owner_was_asked() {
         let mut handovers = handovers();
-        handovers.request_releases(0, |_| Some(7));
+        handovers.request_releases(0, |_| Some(7), |_, _| false);
         (0..3).for_each(|partition| handovers.cancel(&step(partition, "b").task));
         assert_eq!(handovers.moves().len(), 2, "nobody was asked for the third");
         let moves = handovers.due(2_000);

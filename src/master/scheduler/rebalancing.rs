@@ -12,7 +12,7 @@ use holdfast_model::definition_set::captured_sources;
 use holdfast_model::format::version::ClusterVersion;
 use holdfast_model::id::Epoch;
 use holdfast_model::mode::{Mode, Tier};
-use holdfast_model::report::TaskReport;
+use holdfast_model::report::{TaskReport, TaskState};
 use holdfast_model::task::{Assignment, BootId, NodeName, NodeProfile, NodeStanding, Role, Task};
 
 use super::controller::Controller;
@@ -206,7 +206,14 @@ impl Controller {
             }
         }
         let (sessions, catalog) = (&self.sessions, group.catalog);
-        let releases = self.handovers.request_releases(now_ms, |node| sessions.session_of(catalog, node));
+        let mut reports = sessions.reports(now_ms, catalog).flat_map(|(_, report, _)| &report.tasks);
+        let are_loading = reports.any(|it| matches!(it.task, Task::Compute(_)) && it.state == TaskState::Catching);
+        // A partition that moves loads its state, too. With the others, that would leave no processor to queries.
+        let can_wait = |from: &NodeName, step: &Move| {
+            let is_staying = catalog.node(from).is_some_and(|node| node.state == NodeStanding::Alive);
+            are_loading && is_staying && matches!(step.task, Task::Compute(_)) && step.owner.as_ref() != Some(from)
+        };
+        let releases = self.handovers.request_releases(now_ms, |node| sessions.session_of(catalog, node), can_wait);
         effects.extend(releases.into_iter().map(|(session, message)| Effect::Send { to: vec![session], message }));
     }
 

@@ -135,8 +135,12 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let zone = server.map_or_else(|| calendar.name().to_owned(), |server| server.setting(&calendar, now_us));
         let TrialResult { sentence: trial, left_out } =
             report_tables::trial(&mut self.database, shape, name, &zone).await;
-        let difference =
-            server.and_then(|server| server.difference(&calendar, now_us)).filter(|_| self.init.timezone.is_none());
+        let difference = server.and_then(|server| server.difference(&calendar, now_us));
+        let inaccuracy = server.and_then(|server| server.inaccuracy(&calendar, now_us));
+        // Whoever names a zone wants its days.
+        let notes = difference.iter().filter(|_| self.init.timezone.is_some()).chain(&inaccuracy);
+        let trial = notes.fold(trial, |trial, note| format!("{trial}\nnote: {note}"));
+        let difference = difference.filter(|_| self.init.timezone.is_none());
         unconfirmed.add_differences(difference.map(|it| format!("{it}; --timezone names the shop's zone")));
         // In a guess, a row without a time is one that was not paid yet.
         unconfirmed.add_differences(left_out.filter(|_| self.init.sql.is_some()));

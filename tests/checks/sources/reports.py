@@ -49,6 +49,12 @@ OF_BOTH = [
         "select seller_id, paid_on, sum(amount) from payouts where amount > 2 group by 1, 2",
         ["!maintained", 'where = "amount > 2"'],
     ),
+    # An empty text is a seller, and null is none.
+    Report(
+        """select case seller_id when 1 then '' when 2 then 'b' end as seller, paid_on, sum(amount)
+        from payouts group by 1, 2""",
+        ["maintained = true"],
+    ),
     Report(
         """select o."Paid at", i.cents as price from items i left join "order" o on o.id = i.order_id
         union all select paid_on, -amount from payouts""",

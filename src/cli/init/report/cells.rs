@@ -87,8 +87,11 @@ impl ReportShape<'_> {
 
     pub fn database_query(&self, choice: &CellChoice) -> String {
         let day = format!("cast(c{} as date)", self.time.value);
+        // As a text, a null seller looks like an empty one. So its cells have no day.
+        let shown_day =
+            self.seller.value.map_or(day.clone(), |at| format!("case when c{at} is not null then {day} end"));
         let keys: Vec<String> =
-            [day.clone()].into_iter().chain(self.key_columns().map(|column| format!("c{column}"))).collect();
+            [shown_day].into_iter().chain(self.key_columns().map(|column| format!("c{column}"))).collect();
         let sums = self.values.iter().map(|value| format!(", sum(c{})", value.column)).collect::<String>();
         let escapes = if self.report.server == SourceKind::Postgres { "\\" } else { "\\\\" };
         let sellers: Vec<_> =
@@ -134,7 +137,7 @@ impl ReportShape<'_> {
 
     /// Can no dashboard show it?
     pub fn is_nowhere(&self, cell: &CellName) -> bool {
-        cell.day.is_empty() || cell.day.starts_with("0000") || self.seller.value.is_some() && cell.seller.is_empty()
+        cell.day.is_empty() || cell.day.starts_with("0000")
     }
 }
 

@@ -550,6 +550,10 @@ fn a_report_is_unsure_only_where_a_figure_may_differ() {
     {
         assert_has(&sales_where(condition), &["unsure: "]);
     }
+    assert_has(
+        "select seller_id, to_char(paid_at, 'YYYY-MM-DD') as day, sum(total) from orders group by 1, 2",
+        &["!unsure: ", "!error"],
+    );
     let same = "select seller_id, date(paid_at), sum(cents / 100) - sum(refunded) from orders group by 1, 2";
     assert_has(same, &["drops its remainder", "counts nothing", "keeps the query's groups", "!unsure: "]);
 }

@@ -11,6 +11,7 @@ use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr, UnaryOperato
 use super::Report;
 use super::kinds::{ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
+use super::shape::within_day;
 use super::syntax::{any_part, as_call, as_text, is_constant};
 use crate::init::survey::SourceType;
 
@@ -44,6 +45,7 @@ impl UncheckedParts<'_> {
         use Expr::*;
         match expr {
             _ if self.may_round_a_double(expr) || self.makes_a_text(expr) => Some(expr.to_string()),
+            Function(_) if within_day(expr).is_some() => None,
             Function(function) => {
                 let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
                 (!CHECKED_FUNCTIONS.split(' ').any(|checked| checked == name)).then(|| format!("{name}()"))

@@ -16,7 +16,7 @@ use holdfast_net::rpc::{self, Rpc};
 use holdfast_net::service;
 use holdfast_runtime::clock;
 use holdfast_runtime::locks::lock;
-use holdfast_tiers::archive::file_service::{Compute, InBackground, OffThread};
+use holdfast_tiers::archive::file_service::{Compute, OffThread};
 use holdfast_tiers::kv::ChunkRead;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -146,8 +146,7 @@ async fn load(parts: &SlaveParts, partition: PartitionId, new: Partition) -> boo
         drop(earlier);
         WarmStandby::new(now_ms, new, snapshot.as_ref())
     };
-    // A node that has just started loads many at once, and queries must not wait for them.
-    if let Some(standby) = InBackground.run(decode).await {
+    if let Some(standby) = OffThread.run(decode).await {
         parts.standbys.put(partition, standby, parts.settings.standby_memory.bytes());
     }
     true

@@ -103,3 +103,16 @@ fn rows_of_deleted_keys_are_not_kept() {
     owner.row(&stream(0), (10, 19), Change::simple(1, 5));
     assert_eq!((owner.rows_after(first), owner.state.undo.bytes()), (Some(0), 0));
 }
+
+#[test]
+fn a_restored_log_leads_back_only_if_its_table_has_the_same_columns() {
+    for (amount, undone) in [("decimal(12,2)", Some(1)), ("decimal(12,3)", None)] {
+        let (mut owner, first) = Owner::new();
+        owner.row(&stream(0), (10, 19), Change::simple(1, 5));
+        owner.mark((19, 20), 10);
+        let table = toml::from_str(&sample::TABLE.replace("decimal(12,2)", amount)).expect("a table");
+        let now = Catalog::new(&[table], &[], owner.catalog.calendar().clone()).expect("checked definitions");
+        owner.state.undo = std::mem::take(&mut owner.state.undo).restored(&now);
+        assert_eq!(owner.rows_after(first), undone, "{amount}");
+    }
+}

@@ -16,7 +16,7 @@ use mysql_async::{Conn, Row, Value};
 use super::database::{CaptureAccess, ReportSession, SourceDatabase, failed};
 use super::declared::declared;
 use super::schema::{DeclaredReference, ShopSchema};
-use super::server_zone::ServerZone;
+use super::server_zone::{COMPARED_WEEKS, ServerZone};
 use crate::failure::CommandFailure;
 use crate::ingest_file::listed;
 
@@ -122,10 +122,15 @@ impl SourceDatabase for MysqlDatabase {
     }
 
     async fn zone(&mut self) -> Result<ServerZone, CommandFailure> {
-        let query = "select timestampdiff(minute, utc_timestamp(), convert_tz(utc_timestamp(), '+00:00', @@global.time_zone)), \
-                     convert_tz(utc_timestamp(), '+00:00', 'Asia/Tokyo')";
-        let row = self.texts(query).await?.concat();
-        Ok(ServerZone { offset_minutes: row[0].parse().unwrap_or(0), knows_names: !row[1].is_empty() })
+        let offset = |weeks_ago| {
+            let at = format!("utc_timestamp() - interval {weeks_ago} week");
+            format!("timestampdiff(minute, {at}, convert_tz({at}, '+00:00', @@global.time_zone))")
+        };
+        let offsets = Vec::from_iter((0..COMPARED_WEEKS).map(offset)).join(", ");
+        let query = format!("select convert_tz(utc_timestamp(), '+00:00', 'Asia/Tokyo'), {offsets}");
+        let row = self.texts(&query).await?.concat();
+        let weekly_offsets = row[1..].iter().map(|minutes| minutes.parse().unwrap_or(0)).collect();
+        Ok(ServerZone { weekly_offsets, knows_names: !row[0].is_empty() })
     }
 
     async fn comment(&mut self, table: &TableName, column: &str) -> Result<String, CommandFailure> {

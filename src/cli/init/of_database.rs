@@ -132,6 +132,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let (calendar, now_us) =
             (Calendar::new(self.init.zone()).expect("it was checked"), Clock::System.now_ms() * 1_000);
         let server = self.database.zone().await.ok();
+        let server = server.as_ref();
         let zone = server.map_or_else(|| calendar.name().to_owned(), |server| server.setting(&calendar, now_us));
         let TrialResult { sentence: trial, left_out } =
             report_tables::trial(&mut self.database, shape, name, &zone).await;

@@ -18,7 +18,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use super::database::{CaptureAccess, ReportSession, SourceDatabase, failed};
 use super::declared::declared;
 use super::schema::{DeclaredReference, ShopSchema};
-use super::server_zone::ServerZone;
+use super::server_zone::{COMPARED_WEEKS, ServerZone};
 use super::survey::{SourceType, TableSurvey};
 use crate::failure::CommandFailure;
 use crate::ingest_file::listed;
@@ -37,10 +37,10 @@ const KEYS: &str = "\
       from pg_constraint where contype in ('p', 'f') and conparentid = 0";
 
 /// This session has set its own zone, which hides the server's. `initdb` gives the log the same one.
-const USUAL_OFFSET: &str = "\
-select (extract(epoch from (now() at time zone coalesce((select substr(s, 10) from pg_db_role_setting, unnest(setconfig) s \
+const USUAL_ZONE: &str = "\
+coalesce((select substr(s, 10) from pg_db_role_setting, unnest(setconfig) s \
 where s ilike 'timezone=%' and setrole = 0 and setdatabase in (0, (select oid from pg_database where datname = current_database())) \
-order by setdatabase desc limit 1), current_setting('log_timezone'))) - (now() at time zone 'UTC')) / 60)::int";
+order by setdatabase desc limit 1), current_setting('log_timezone'))";
 
 /// Its name, its table and columns, and those of its parent. A primary key has the parent 0.
 type Key = (String, u32, Vec<u16>, u32, Vec<u16>);
@@ -121,8 +121,14 @@ impl SourceDatabase for PostgresDatabase {
     }
 
     async fn zone(&mut self) -> Result<ServerZone, CommandFailure> {
-        let minutes = self.texts(USUAL_OFFSET).await?.concat().concat();
-        Ok(ServerZone { offset_minutes: minutes.parse().unwrap_or(0), knows_names: true })
+        let query = format!(
+            "select (extract(epoch from (t at time zone {USUAL_ZONE}) - (t at time zone 'UTC')) / 60)::int \
+               from (select now() - (n - 1) * interval '168 hours' t from generate_series(1, {COMPARED_WEEKS}) n) weeks \
+              order by t desc"
+        );
+        let offsets = self.texts(&query).await?.concat();
+        let weekly_offsets = offsets.iter().map(|minutes| minutes.parse().unwrap_or(0)).collect();
+        Ok(ServerZone { weekly_offsets, knows_names: true })
     }
 
     async fn comment(&mut self, table: &TableName, column: &str) -> Result<String, CommandFailure> {

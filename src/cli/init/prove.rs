@@ -161,7 +161,7 @@ impl ProveArgs {
         notes.chain(shape.left_out()).for_each(|note| eprintln!("note: {}", output::visible(&note)));
         let session =
             ReportSession { database: usual, zone: &server.setting(calendar, now_us), timeout: DATABASE_TIMEOUT };
-        let (mut comparison, mut nowhere) = (CellComparison::default(), 0);
+        let (mut comparison, mut nowhere) = (CellComparison::default(), None);
         let mut choice = CellChoice { sellers: self.keys.clone(), from: self.from, to: self.to };
         let mut spellings = GroupSpellings::new(loaded.catalog.collation());
         for _ in 0..MOST_ROUNDS {
@@ -171,18 +171,19 @@ impl ProveArgs {
                     "the query gives more than {MOST_CELLS} sellers' days; choose some with --from, --to or --key"
                 )));
             }
-            let mut expected = spellings.unified(shape.cells(rows));
-            nowhere = nowhere.max(expected.keys().filter(|cell| shape.is_nowhere(cell)).count());
-            expected.retain(|cell, _| !shape.is_nowhere(cell));
+            let cells = spellings.unified(shape.cells(rows));
+            let (left_out, expected): (Cells, Cells) = cells.into_iter().partition(|(cell, _)| shape.is_nowhere(cell));
+            // Later rounds read only a part.
+            nowhere.get_or_insert(left_out);
             let found = of_holdfast(&client, &shape, &choice.pages(&expected)).await?;
             comparison.add_round(&expected, &spellings.unified(found));
             let Some(narrowed) = comparison.narrowed(&choice) else { break };
             choice = narrowed;
         }
-        self.tell(&shape, &comparison, nowhere)
+        self.tell(&shape, &comparison, &nowhere.unwrap_or_default())
     }
 
-    fn tell(&self, shape: &ReportShape<'_>, comparison: &CellComparison, nowhere: usize) -> Outcome {
+    fn tell(&self, shape: &ReportShape<'_>, comparison: &CellComparison, nowhere: &Cells) -> Outcome {
         let (differing, changing) = (comparison.differences.len(), comparison.open().count());
         let all = output::grouped((comparison.agreed + differing + changing) as u64);
         let unit = if shape.seller.value.is_some() { "sellers' days" } else { "days" };
@@ -205,15 +206,33 @@ impl ProveArgs {
                 "{changing} changed during each of {MOST_ROUNDS} comparisons, such as {seller} {day}; --to leaves today out\n"
             );
         }
-        text.extend((nowhere > 0).then(|| {
-            format!("groups of the query that no dashboard shows, since they have no seller or no day: {nowhere}\n")
-        }));
+        if !nowhere.is_empty() {
+            text += "the query also gives sales without a seller or a day, which no dashboard shows:\n";
+            text += &self.left_out(shape, nowhere);
+        }
         output::print_data(&text)?;
         match (differing, changing) {
             (0, 0) => Ok(()),
             (0, _) => Err(CommandFailure::failed("")),
             _ => Err(CommandFailure::new(Exit::Unhealthy, "")),
         }
+    }
+
+    fn left_out(&self, shape: &ReportShape<'_>, cells: &Cells) -> String {
+        let names = shape.seller.value.into_iter().chain(shape.groups());
+        let mut headings: Vec<_> = names.map(|at| (shape.columns[at].written.clone(), Align::Left)).collect();
+        headings.push((shape.value_names(), Align::Right));
+        let rows = cells.iter().map(|(cell, values)| {
+            let names = shape.seller.value.map(|_| &cell.seller).into_iter().chain(&cell.groups);
+            names.cloned().chain([values.join(", ")]).collect()
+        });
+        self.table(&headings, rows)
+    }
+
+    fn table(&self, headings: &[(String, Align)], all: impl ExactSizeIterator<Item = Vec<String>>) -> String {
+        let is_cut = !self.all && all.len() > SHOWN;
+        let rows: Vec<Vec<String>> = all.take(if is_cut { SHOWN } else { usize::MAX }).collect();
+        render(headings, &rows) + if is_cut { "…; --all lists all\n" } else { "" }
     }
 
     fn differences(&self, shape: &ReportShape<'_>, comparison: &CellComparison) -> String {
@@ -223,13 +242,11 @@ impl ProveArgs {
         let values = shape.value_names();
         headings.extend(["the database", "holdfast"].map(|side| (format!("{values} in {side}"), Align::Right)));
         let shown = |values: &Option<CellValues>| values.as_ref().map_or("no rows".into(), |values| values.join(", "));
-        let rows =
-            comparison.differences.iter().take(if self.all { usize::MAX } else { SHOWN }).map(|(cell, sides)| {
-                let names = [&cell.day].into_iter().chain(shape.seller.value.map(|_| &cell.seller)).chain(&cell.groups);
-                names.cloned().chain([shown(&sides.database), shown(&sides.holdfast)]).collect()
-            });
-        let rows: Vec<Vec<String>> = rows.collect();
-        render(&headings, &rows) + if rows.len() < comparison.differences.len() { "…; --all lists all\n" } else { "" }
+        let rows = comparison.differences.iter().map(|(cell, sides)| {
+            let names = [&cell.day].into_iter().chain(shape.seller.value.map(|_| &cell.seller)).chain(&cell.groups);
+            names.cloned().chain([shown(&sides.database), shown(&sides.holdfast)]).collect()
+        });
+        self.table(&headings, rows)
     }
 }
 

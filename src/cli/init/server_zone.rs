@@ -6,11 +6,14 @@ use holdfast_model::window::Calendar;
 
 const MINUTE_US: i64 = 60_000_000;
 const HALF_YEAR_US: i64 = 182 * 24 * 60 * MINUTE_US;
+const WEEK_US: i64 = 7 * 24 * 60 * MINUTE_US;
+/// Zones that agree today may differ in another season, as London and UTC do.
+pub const COMPARED_WEEKS: usize = 53;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct ServerZone {
-    /// Of a session that names none, now.
-    pub offset_minutes: i64,
+    /// Of a session that names no zone, in minutes: now, a week ago, and so on.
+    pub weekly_offsets: Vec<i64>,
     /// MySQL knows them only once its tables of zones are loaded.
     pub knows_names: bool,
 }
@@ -22,17 +25,21 @@ pub fn offset_text(minutes: i64) -> String {
 
 impl ServerZone {
     /// For the report's session.
-    pub fn setting(self, calendar: &Calendar, now_us: i64) -> String {
+    pub fn setting(&self, calendar: &Calendar, now_us: i64) -> String {
         if self.knows_names { calendar.name().to_owned() } else { offset_text(calendar.offset_us(now_us) / MINUTE_US) }
     }
 
-    pub fn difference(self, calendar: &Calendar, now_us: i64) -> Option<String> {
-        let (name, offset) = (calendar.name(), offset_text(self.offset_minutes));
-        let differs = calendar.offset_us(now_us) != self.offset_minutes * MINUTE_US;
-        differs.then(|| format!("days begin in {name}, but the database's own sessions are at {offset}, where the query may give other days"))
+    pub fn difference(&self, calendar: &Calendar, now_us: i64) -> Option<String> {
+        let ours = |weeks_ago: usize| calendar.offset_us(now_us - weeks_ago as i64 * WEEK_US) / MINUTE_US;
+        let (weeks_ago, minutes) = self.weekly_offsets.iter().enumerate().find(|(at, theirs)| ours(*at) != **theirs)?;
+        let (name, offset) = (calendar.name(), offset_text(*minutes));
+        let season = if weeks_ago == 0 { "" } else { " for part of the year" };
+        Some(format!(
+            "days begin in {name}, but the database's own sessions are at {offset}{season}, where the query may give other days"
+        ))
     }
 
-    pub fn inaccuracy(self, calendar: &Calendar, now_us: i64) -> Option<String> {
+    pub fn inaccuracy(&self, calendar: &Calendar, now_us: i64) -> Option<String> {
         let changes = calendar.offset_us(now_us) != calendar.offset_us(now_us - HALF_YEAR_US);
         let (name, offset) = (calendar.name(), self.setting(calendar, now_us));
         (changes && !self.knows_names).then(|| format!("the database does not know {name}, so the query ran at {offset} all year; mysql_tzinfo_to_sql loads the zones"))
@@ -45,12 +52,23 @@ mod tests {
 
     #[test]
     fn a_server_without_names_of_zones_gets_the_offset_and_what_that_costs_is_told() {
-        let (server, january_us) = (ServerZone { offset_minutes: 480, knows_names: false }, 1_799_000_000_000_000);
+        let (server, january_us) =
+            (ServerZone { weekly_offsets: vec![480; COMPARED_WEEKS], knows_names: false }, 1_799_000_000_000_000);
         let [shanghai, new_york] = ["Asia/Shanghai", "America/New_York"].map(|zone| Calendar::new(zone).unwrap());
         assert_eq!([&shanghai, &new_york].map(|zone| server.setting(zone, january_us)), ["+08:00", "-05:00"]);
         assert_eq!((server.difference(&shanghai, january_us), server.inaccuracy(&shanghai, january_us)), (None, None));
         assert!(
             server.difference(&new_york, january_us).is_some() && server.inaccuracy(&new_york, january_us).is_some()
         );
+    }
+
+    #[test]
+    fn a_zone_that_agrees_only_in_this_season_differs() {
+        let (london, january_us) = (Calendar::new("Europe/London").unwrap(), 1_799_000_000_000_000);
+        let offset = |weeks_ago| london.offset_us(january_us - weeks_ago as i64 * WEEK_US) / MINUTE_US;
+        let server = ServerZone { weekly_offsets: (0..COMPARED_WEEKS).map(offset).collect(), knows_names: true };
+        assert_eq!(server.difference(&london, january_us), None);
+        let told = server.difference(&Calendar::utc(), january_us).expect("summers differ");
+        assert!(told.contains("at +01:00 for part of the year"), "{told}");
     }
 }

@@ -36,6 +36,8 @@ class Report:
     sql: str
     # Parts of the configuration. One that begins with ! must be absent.
     written: list[str]
+    # A part of what `prove` prints.
+    told: str = "agree"
 
 
 OF_BOTH = [
@@ -54,6 +56,7 @@ OF_BOTH = [
         """select case seller_id when 1 then '' when 2 then 'b' end as seller, paid_on, sum(amount)
         from payouts group by 1, 2""",
         ["maintained = true"],
+        told="which no dashboard shows:\nseller",
     ),
     Report(
         """select o."Paid at", i.cents as price from items i left join "order" o on o.id = i.order_id
@@ -189,6 +192,8 @@ def check_report(shop: Marketplace, binary: str, report: Report, file: Path) -> 
         if "In the database it gives a revenue of" not in said:
             raise FailureError(f"there is no trial result: {said}")
         before = prove(holdfast, file, 0)
+        if report.told not in before:
+            raise FailureError(f"prove does not say '{report.told}': {before}")
         shop.change(150)
         print(before.strip(), "|", prove(holdfast, file, 0).strip(), flush=True)
 
@@ -211,6 +216,20 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
         is_shown = "may differ from the database's" in done.stdout
         if not is_said == is_shown == bool(warning):
             raise FailureError(f"with {condition}, the warning should be {warning}: {done.stderr}{done.stdout}")
+
+
+def check_zone(shop: Marketplace, binary: str, file: Path) -> None:
+    """Another zone of the database's sessions is told in every season."""
+    if shop.is_postgres:
+        shop.database.sql("alter database shop set timezone = 'Europe/London'")
+    else:
+        shop.database.sql("set global time_zone = '+01:00'")
+    file.write_text("select seller_id, paid_on, sum(amount) from payouts group by 1, 2")
+    done = subprocess.run(
+        [binary, "init", shop.url, "--sql", file, "--output", "-"], capture_output=True, text=True, check=True
+    )
+    if "unsure: days begin in UTC, but the database's own sessions are at +01:00" not in done.stderr:
+        raise FailureError(f"the database's zone is not told: {done.stderr}")
 
 
 def check_guess(shop: Marketplace, binary: str, file: Path) -> None:
@@ -249,6 +268,7 @@ def main() -> None:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)
             check_warnings(shop, options.binary, file)
+            check_zone(shop, options.binary, file)
     print("all reports equal the database")
 
 

@@ -158,7 +158,10 @@ impl Rewriter<'_> {
         times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
         times::zone_refusal(expr, self.scope, self.server).map_or(Ok(()), Err)?;
         self.remarks.differences.extend(padding::trim_partners(expr, self.scope));
-        times::convert_zones(expr, self.scope)
+        times::convert_zones(expr, self.scope)?;
+        // That may have made a `convert_tz`, whose call is not visited again.
+        self.remarks.clock_differences.extend(times::clock_change_remark(expr, self.scope));
+        Ok(())
     }
 
     /// A view with an owner compares bytes. But a value that names a collation keeps it, through functions and subqueries.

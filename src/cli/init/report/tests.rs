@@ -595,6 +595,6 @@ fn groups_that_a_view_keeps_give_all_values_that_add_up_and_the_others_are_named
 fn a_star_over_named_columns_and_a_time_that_is_converted_twice_are_understood() {
     assert_has(
         "with d as (select seller_id, paid_at at time zone 'UTC' at time zone 'Europe/Berlin' as paid, total from orders) select * from d",
-        &["convert_tz(paid_at, 'UTC', 'Europe/Berlin')", "[measure.revenue]"],
+        &["convert_tz(paid_at, 'UTC', 'Europe/Berlin')", "[measure.revenue]", "skipped hour"],
     );
 }

@@ -15,6 +15,7 @@ use holdfast_model::staged_copy::cold_tables;
 use holdfast_model::token::RowPlace;
 use holdfast_model::units::{ByteSize, Millis};
 use holdfast_tiers::archive::declared_losses::{DECLARED_LOSSES, DeclaredLosses};
+use holdfast_tiers::cache::memory::MemoryCache;
 use holdfast_tiers::cold::PartitionFiles;
 use holdfast_tiers::cold::block_rows::find_runs;
 use holdfast_tiers::hot::memory::MemoryHot;
@@ -51,6 +52,8 @@ struct World {
     since: BTreeMap<MetricTableId, Epoch>,
     store: Store,
     sinks: [MemoryHot; SINKS.len()],
+    /// Gets the cache's writes, too. Unlike `MemoryHot`, it frees omitted days.
+    embedded_cache: Option<MemoryCache>,
     snapshot: Option<Snapshot>,
     chunks: Vec<Chunk>,
     owner: Partition,
@@ -84,6 +87,7 @@ impl World {
             since: BTreeMap::new(),
             store: Store::new(),
             sinks: SINKS.map(|_| MemoryHot::new(8)),
+            embedded_cache: None,
             snapshot: None,
             chunks: Vec::new(),
             owner: Partition::new(PARTITION, 1, catalog.clone(), settings()),
@@ -147,6 +151,9 @@ impl World {
                     let is_written = |name: &BlockKey| write.blocks.iter().any(|(written, _)| written == name);
                     let earlier = blocks.filter(|(name, block)| Some(block.version) != version && !is_written(name));
                     write.remove.extend(earlier.map(|(name, _)| name).collect::<Vec<_>>());
+                }
+                if let Some(cache) = self.embedded_cache.as_ref().filter(|_| name == SinkName::Cache) {
+                    now(cache.write(PARTITION, write.clone())).expect("it has had every write");
                 }
                 Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write)))
             }

@@ -126,6 +126,47 @@ fn a_large_load_of_history_goes_to_cold_alone_and_erasure_still_reaches_what_hot
 }
 
 #[test]
+fn i1_a_day_that_the_cache_has_freed_is_a_miss_though_an_owner_starts_from_before_it_was_omitted() {
+    let mut world = World::new(sample::catalog());
+    world.embedded_cache = Some(MemoryCache::new(8, 1 << 24));
+    let (table, old) = (world.catalog.metric_table("gmv_day").expect("it is defined").id, days_ago(30, 2));
+    let day = world.catalog.calendar().day_of(old.at_us.expect("it has a time"));
+    let read = |world: &World| {
+        let query = SinkQuery { table, keys: Some(vec![Key::int(2)]), days: day..=day };
+        now(world.embedded_cache.as_ref().expect("it was set").read(PARTITION, query)).expect("it is in memory")
+    };
+    let omits = |read: &SinkRead| !read.record.as_ref().expect("it was written").omitted.is_empty();
+    world.push(&[old]);
+    (0..20).for_each(|_| world.pass(1_000));
+    world.push(&[days_ago(0, 1)]);
+    (0..20).for_each(|_| world.pass(1_000));
+    let before_load = world.snapshot.clone();
+    assert!(before_load.is_some() && read(&world).blocks.len() == 1);
+
+    world.load.add(world.now_ms, 1_000_000);
+    for merchant in 3..8 {
+        world.push(&Vec::from_iter((0..50).map(|day| days_ago(day, merchant))));
+        world.pass(5);
+    }
+    (0..20).for_each(|_| world.pass(50));
+    let found = read(&world);
+    assert!(omits(&found) && found.blocks.is_empty(), "{found:?}");
+
+    (world.snapshot, world.load) = (before_load, HistoryLoad::default());
+    world.restart();
+    (0..20).for_each(|_| world.pass(50));
+    let found = read(&world);
+    assert!(!omits(&found), "the new owner knows nothing of the load");
+    assert!(found.absent.contains(day), "{found:?}");
+
+    // An owner without a snapshot writes every block.
+    world.snapshot = None;
+    world.restart();
+    (0..20).for_each(|_| world.pass(50));
+    assert_eq!((read(&world).blocks.len(), read(&world).is_incomplete()), (1, false));
+}
+
+#[test]
 fn a_load_by_merchant_reads_no_closed_day() {
     let mut world = World::new(sample::catalog());
     for merchant in 0..10 {

@@ -3,6 +3,7 @@
 //! Invariant: an evicted block leaves a marker. If markers must be dropped, too, their day, or in the end the whole
 //! partition, becomes lossy: any block that is absent there may have been evicted, and reads report that. It lasts
 //! until a new owner takes over: blocks older than its record's `base` are obsolete, so their loss no longer matters.
+//! Days that a record has omitted are lost in the same way.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::RwLock;
@@ -58,6 +59,8 @@ struct Partition {
     directory_bytes: usize,
     /// If days were dropped: the newest version among their blocks.
     lost_version: Option<Tip>,
+    /// What any record with this `base` has omitted. A later record need not say so: its owner may have started from an earlier snapshot.
+    freed: OmittedDays,
     /// The `base` of the last record.
     base: Tip,
 }
@@ -250,6 +253,10 @@ impl Partition {
             // Some days were dropped, so any day that is not listed may have had blocks.
             found.absent.add_others(&query.days, self.days_in(query).map(|(day, _)| day));
         }
+        let first_kept = self.freed.first_written(query.table);
+        if *query.days.start() < first_kept {
+            found.absent.add(*query.days.start()..=(first_kept - 1).min(*query.days.end()));
+        }
         found
     }
 
@@ -362,7 +369,7 @@ impl Partition {
         if base <= self.base {
             return;
         }
-        self.base = base;
+        (self.base, self.freed) = (base, OmittedDays::default());
         let settled = |lost: Option<Tip>| lost.filter(|version| *version >= base);
         self.lost_version = settled(self.lost_version);
         self.days.retain(|_, day| {
@@ -382,11 +389,12 @@ impl Partition {
         });
     }
 
-    /// No reader uses these days, and an owner that stops omitting them writes them again.
+    /// No reader uses these days.
     fn drop_omitted(&mut self, omitted: &OmittedDays) {
         if omitted.is_empty() {
             return;
         }
+        self.freed = self.freed.union(omitted);
         let days = self.days.iter().filter(|((table, day), _)| *day < omitted.first_written(*table));
         let slots = days.flat_map(|(_, day)| day.cached.values());
         let names: Vec<BlockKey> = slots.map(|slot| self.values.peek(*slot).key.clone()).collect();

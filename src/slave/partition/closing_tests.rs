@@ -52,7 +52,7 @@ struct World {
     since: BTreeMap<MetricTableId, Epoch>,
     store: Store,
     sinks: [MemoryHot; SINKS.len()],
-    /// Gets the cache's writes, too. Unlike `MemoryHot`, it frees omitted days.
+    /// Takes the cache's place. Unlike `MemoryHot`, it frees omitted days.
     embedded_cache: Option<MemoryCache>,
     snapshot: Option<Snapshot>,
     chunks: Vec<Chunk>,
@@ -136,7 +136,7 @@ impl World {
                 let later = self.chunks.iter().filter(|chunk| chunk.id > after).take(2).cloned().collect();
                 Input::ChunksRead(Ok(ChunkRead::Next(later)))
             }
-            Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sinks[name as usize].head(PARTITION))),
+            Effect::ReadSinkHead(name) => Input::SinkHead(name, now(self.sink(name).head(PARTITION))),
             Effect::Write(SinkName::Cold, _) if self.is_cold_failing => {
                 Input::Written(SinkName::Cold, Err(TierError::Unavailable { tier: "cold", reason: "down".into() }))
             }
@@ -152,10 +152,7 @@ impl World {
                     let earlier = blocks.filter(|(name, block)| Some(block.version) != version && !is_written(name));
                     write.remove.extend(earlier.map(|(name, _)| name).collect::<Vec<_>>());
                 }
-                if let Some(cache) = self.embedded_cache.as_ref().filter(|_| name == SinkName::Cache) {
-                    now(cache.write(PARTITION, write.clone())).expect("it has had every write");
-                }
-                Input::Written(name, now(self.sinks[name as usize].write(PARTITION, write)))
+                Input::Written(name, now(self.sink(name).write(PARTITION, write)))
             }
             Effect::CopySnapshot(copy) => Input::SnapshotCopied(Some(copy.made_ms)),
             Effect::PutSnapshot(snapshot) => {
@@ -173,6 +170,13 @@ impl World {
         })
     }
 
+    fn sink(&self, name: SinkName) -> &dyn Sink {
+        match &self.embedded_cache {
+            Some(cache) if name == SinkName::Cache => cache,
+            _ => &self.sinks[name as usize],
+        }
+    }
+
     /// As cold finds the blocks in an entry.
     fn split(&self, table: MetricTableId, block: &StoredBlock) -> Vec<(BlockKey, StoredBlock)> {
         let schema = &cold_tables(&self.catalog).find(|it| it.id == table).expect("it is defined").schema;
@@ -187,7 +191,7 @@ impl World {
 
     fn read(&self, sink: SinkName, table: MetricTableId) -> SinkRead {
         let all = SinkQuery { table, keys: None, days: Day::MIN..=Day::MAX };
-        now(self.sinks[sink as usize].read(PARTITION, all)).expect("it is in memory")
+        now(self.sink(sink).read(PARTITION, all)).expect("it is in memory")
     }
 
     /// Does the sink have one of these truths, on the days that it does not omit? `None`: it does not claim that.
@@ -201,7 +205,7 @@ impl World {
             let is_absent =
                 |name: &RowName| name.0 == table.window && read.absent.contains(self.catalog.calendar().day_of(name.1));
             truths.iter_mut().for_each(|truth| truth.retain(|name, _| !is_absent(name)));
-            blocks.extend(read.blocks);
+            blocks.extend(read.blocks.into_iter().filter(|(name, _)| !read.absent.contains(name.day)));
         }
         Some(truths.contains(&sample::read(&self.catalog, blocks.iter().map(|(name, block)| (name, &block.rows)))))
     }
@@ -244,7 +248,7 @@ impl World {
         let mut blocks = Vec::new();
         for table in self.catalog.metric_tables() {
             let all = SinkQuery { table: table.id, keys: None, days: Day::MIN..=Day::MAX };
-            let mut read = now(self.sinks[sink as usize].read(PARTITION, all)).expect("it is in memory");
+            let mut read = now(self.sink(sink).read(PARTITION, all)).expect("it is in memory");
             read.drop_superseded();
             let since = self.since.get(&table.id).copied().unwrap_or(0);
             read.blocks.retain(|(_, block)| block.version.epoch >= since);

@@ -125,15 +125,18 @@ fn a_large_load_of_history_goes_to_cold_alone_and_erasure_still_reaches_what_hot
     assert_eq!(Vec::from_iter(left), [Key::int(1), Key::int(1)]);
 }
 
+fn with_embedded_cache() -> World {
+    World { embedded_cache: Some(MemoryCache::new(8, 1 << 24)), ..World::new(sample::catalog()) }
+}
+
 #[test]
 fn i1_a_day_that_the_cache_has_freed_is_a_miss_though_an_owner_starts_from_before_it_was_omitted() {
-    let mut world = World::new(sample::catalog());
-    world.embedded_cache = Some(MemoryCache::new(8, 1 << 24));
+    let mut world = with_embedded_cache();
     let (table, old) = (world.catalog.metric_table("gmv_day").expect("it is defined").id, days_ago(30, 2));
     let day = world.catalog.calendar().day_of(old.at_us.expect("it has a time"));
     let read = |world: &World| {
         let query = SinkQuery { table, keys: Some(vec![Key::int(2)]), days: day..=day };
-        now(world.embedded_cache.as_ref().expect("it was set").read(PARTITION, query)).expect("it is in memory")
+        now(world.sink(SinkName::Cache).read(PARTITION, query)).expect("it is in memory")
     };
     let omits = |read: &SinkRead| !read.record.as_ref().expect("it was written").omitted.is_empty();
     world.push(&[old]);
@@ -177,13 +180,15 @@ fn a_load_by_merchant_reads_no_closed_day() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40))]
+    #![proptest_config(ProptestConfig::with_cases(80))]
 
     #[test]
     fn i1_sinks_say_which_days_they_lack_though_loads_begin_and_owners_die(
         steps in prop::collection::vec((0u8..16, any::<u64>()), 1..60),
+        is_cache_embedded: bool,
     ) {
-        let (mut world, mut all, mut truths) = (World::new(sample::catalog()), Vec::new(), vec![BTreeMap::new()]);
+        let mut world = if is_cache_embedded { with_embedded_cache() } else { World::new(sample::catalog()) };
+        let (mut all, mut truths) = (Vec::new(), vec![BTreeMap::new()]);
         for (kind, seed) in steps.into_iter().chain([(0, 1)]) {
             match kind {
                 0..=5 => {

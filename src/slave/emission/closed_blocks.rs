@@ -10,9 +10,6 @@ use holdfast_model::omitted_days::OmittedDays;
 
 use super::{EmissionPacer, InFlight, SinkWriter, WriteOutcome};
 
-/// With so many skipped keys in a partition, blocks stay in memory until the sink has them.
-const MOST_SKIPPED_KEYS: usize = 1 << 14;
-
 impl SinkWriter {
     /// Writes every block again, so that all others are obsolete. `blocks`: those in memory.
     pub fn write_all(&mut self, blocks: impl IntoIterator<Item = BlockKey>) {
@@ -23,22 +20,22 @@ impl SinkWriter {
 
     /// May blocks leave memory that the sink lacks?
     pub fn can_skip(&self) -> bool {
-        self.shown.is_some() && self.skipped_keys.len() < MOST_SKIPPED_KEYS
+        self.shown.is_some() && !self.skipped.is_full()
     }
 
     /// These blocks have left memory. If the sink lacks some, its next emission is one of all blocks.
     pub fn on_closed(&mut self, names: &BTreeSet<BlockKey>) {
         for name in names.iter().filter(|name| self.dirty.remove(name)) {
-            self.skipped_keys.insert(name.key.clone());
+            self.skipped.add(name);
             self.lacks_any = true;
         }
     }
 
     pub fn has_skipped(&self) -> bool {
-        !self.skipped_keys.is_empty()
+        !self.skipped.is_empty()
     }
 
-    /// Prepares the emission of all blocks that follows skipped ones. `blocks`: those in memory. Until it ends, queries about other keys still join the sink's record.
+    /// Prepares the emission of all blocks that follows skipped ones. `blocks`: those in memory. Until it ends, queries about other keys or tables still join the sink's record.
     pub fn write_skipped(&mut self, blocks: impl IntoIterator<Item = BlockKey>) {
         let shown = self.shown;
         self.write_all(blocks);

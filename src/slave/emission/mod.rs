@@ -14,18 +14,19 @@ mod heartbeat;
 pub mod in_flight_write;
 pub mod pacer;
 mod patch_chains;
+mod skipped_blocks;
 mod takeover;
 
 use std::collections::BTreeSet;
 
 use holdfast_model::applied::Applied;
 use holdfast_model::block::{BlockKey, MetricTableId};
-use holdfast_model::id::{Epoch, Key, SourceId, Tip};
+use holdfast_model::id::{Epoch, SourceId, Tip};
 use holdfast_model::omitted_days::OmittedDays;
 use holdfast_model::quality::{EMISSION_BITS, Record};
 use holdfast_model::units::Millis;
 use holdfast_runtime::backoff::Retry;
-use holdfast_tiers::{SinkWrite, TierError};
+use holdfast_tiers::{SinkQuery, SinkWrite, TierError};
 
 use super::fold::ChangedBlock;
 use super::settings::Settings;
@@ -39,6 +40,7 @@ use heartbeat::Heartbeat;
 use in_flight_write::{ClosedBatch, InFlightWrite, cut};
 use pacer::{EmissionCost, EmissionPacer};
 use patch_chains::PatchChains;
+use skipped_blocks::SkippedBlocks;
 
 /// Who may write to the sink, as far as this owner knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,8 +89,8 @@ pub struct SinkWriter {
     base: Option<Tip>,
     /// The sink may lack any block. So it gets all, also those that are not in memory.
     lacks_any: bool,
-    /// Partition keys with dirty blocks that have left memory. Only an emission of all blocks brings those.
-    skipped_keys: BTreeSet<Key>,
+    /// Dirty blocks that have left memory. Only an emission of all blocks brings those.
+    skipped: SkippedBlocks,
     /// Metrics of which the sink may have blocks of an earlier time.
     anew: Vec<MetricTableId>,
     /// The last record written.
@@ -141,7 +143,7 @@ impl SinkWriter {
             inherited: None,
             base: None,
             lacks_any: true,
-            skipped_keys: BTreeSet::new(),
+            skipped: SkippedBlocks::default(),
             anew: Vec::new(),
             written: None,
             shown: None,
@@ -157,10 +159,10 @@ impl SinkWriter {
         }
     }
 
-    /// The blocks that the sink does not have in their present form, and the record that it has. `None`: it may lack more of `keys`,
-    /// or of all keys if none are given.
-    pub fn lacks(&self, keys: Option<&[Key]>) -> Option<(Tip, impl Iterator<Item = &BlockKey> + use<'_>)> {
-        if self.has_skipped() && keys.is_none_or(|keys| keys.iter().any(|key| self.skipped_keys.contains(key))) {
+    /// The blocks that the sink does not have in their present form, and the record that it has. `None`: it may lack more of what
+    /// `query` reads, or more of anything if none is given.
+    pub fn lacks(&self, query: Option<&SinkQuery>) -> Option<(Tip, impl Iterator<Item = &BlockKey> + use<'_>)> {
+        if self.has_skipped() && query.is_none_or(|query| self.skipped.may_affect(query)) {
             return None;
         }
         let under_way = match &self.in_flight {
@@ -450,7 +452,7 @@ impl SinkWriter {
         self.trouble = None;
         self.anew.clear();
         if flight.is_all {
-            self.skipped_keys.clear();
+            self.skipped = SkippedBlocks::default();
         }
         // The first emission writes every block, which happens once. Its cost does not slow down the next: after a move, answers have
         // waited long enough.

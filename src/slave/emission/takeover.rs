@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_tiers::{SinkHead, TierError};
 
-use super::{InFlight, OwnerState, SinkCheckpoint, SinkLease, SinkWriter};
+use super::{InFlight, OwnerState, SinkCheckpoint, SinkLease, SinkWriter, SkippedBlocks};
 use crate::state::deficit::{Announcements, Deficit};
 
 impl SinkWriter {
@@ -21,7 +21,7 @@ impl SinkWriter {
             inherited: None,
             base: None,
             lacks_any: true,
-            skipped_keys: BTreeSet::new(),
+            skipped: SkippedBlocks::default(),
             anew: Vec::new(),
             written: None,
             shown: None,

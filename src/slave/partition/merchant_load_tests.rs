@@ -52,6 +52,20 @@ fn i1_the_owner_completes_cold_only_for_merchants_whose_blocks_have_not_left_mem
 }
 
 #[test]
+fn the_owner_completes_cold_for_a_metric_whose_blocks_have_not_left_memory_without_it() {
+    let unpaid = sample::METRIC.replace("= 'paid'", "<> 'paid'").replace("\"gmv\"", "\"unpaid\"");
+    let mut world = World::new(sample::catalog_of_all(&[sample::METRIC, &unpaid]));
+    (0..15).for_each(|merchant| _ = load(&mut world, merchant));
+    world.push(&[Change { paid: false, ..days_ago(0, 12) }]);
+    let [skipped, other] = ["gmv_day", "unpaid_day"].map(|name| {
+        let table = world.catalog.metric_table(name).expect("it is defined").id;
+        world.owner.changes_since_cold(&SinkQuery { table, keys: Some(vec![Key::int(12)]), days: Day::MIN..=Day::MAX })
+    });
+    assert!(skipped.is_err());
+    assert_eq!(other.expect("cold lacks only what is in memory").newer.places.len(), 1);
+}
+
+#[test]
 fn a_change_that_a_caller_has_seen_stays_visible_while_the_load_goes_on() {
     let mut seen = 0;
     for merchants in 1..10 {

@@ -139,7 +139,7 @@ impl Partition {
 
     /// Cold's record, and those of the query's blocks that have changed since, in order.
     fn lacked_by_cold(&self, query: &SinkQuery) -> Result<(Tip, Vec<BlockKey>), TierError> {
-        let lacks = self.sinks[SinkName::Cold as usize].lacks(query.keys.as_deref());
+        let lacks = self.sinks[SinkName::Cold as usize].lacks(Some(query));
         let (than, names) =
             lacks.ok_or_else(|| unavailable("the partition's owner has not written all results to cold yet"))?;
         let is_asked = |name: &&BlockKey| {

@@ -209,7 +209,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         };
         let definitions = ReportDefinitions::new(shape, check)
             .map_err(|reason| CommandFailure::new(crate::failure::Exit::InvalidConfig, reason))?;
-        let mut differences = Vec::from_iter(shape.remarks.differences_in(init.zone()).cloned());
+        let mut differences = shape.remarks.differences_in(&Calendar::new(init.zone()).expect("it was checked"));
         differences.extend(collation::mismatch(&definitions.collated_columns()));
         // A guess is no query that the user has numbers from.
         if init.sql.is_some() {

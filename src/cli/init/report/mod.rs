@@ -8,6 +8,7 @@
 //! Invariant: the database only ever runs the text as it was written. So a fault in a translation shows in the proof.
 
 pub mod cells;
+mod clock_changes;
 pub mod definitions;
 mod dialect;
 mod formula;

@@ -2,17 +2,20 @@
 //!
 //! Invariant: whatever may make a figure differ from the database's is no mere note.
 
+use holdfast_model::window::Calendar;
+
+use super::clock_changes::ClockDependence;
+
 #[derive(Debug, Default)]
 pub struct ReportRemarks {
     /// The figures equal the database's all the same.
     pub notes: Vec<String>,
     pub differences: Vec<String>,
-    /// These apply only in a zone whose clocks change.
-    pub clock_differences: Vec<String>,
+    pub clocks: ClockDependence,
 }
 
 impl ReportRemarks {
-    pub fn differences_in(&self, zone: &str) -> impl Iterator<Item = &String> {
-        self.differences.iter().chain(self.clock_differences.iter().filter(move |_| zone != "UTC"))
+    pub fn differences_in(&self, calendar: &Calendar) -> Vec<String> {
+        [self.differences.clone(), self.clocks.differences_in(calendar)].concat()
     }
 }

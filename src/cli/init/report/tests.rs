@@ -1,5 +1,6 @@
 use holdfast_capture::rows::column_conversion::DeclaredColumn;
 use holdfast_config::{ConfigFile, Layers, Loaded};
+use holdfast_model::window::Calendar;
 
 use super::cells::{CellChoice, CellComparison, CellName, Cells, GroupSpellings};
 use super::definitions::ReportDefinitions;
@@ -57,6 +58,10 @@ fn defined(sql: &str) -> String {
 
 /// The definitions and the remarks, or the error.
 fn defined_for(server: SourceKind, sql: &str) -> String {
+    defined_in("Europe/Berlin", server, sql)
+}
+
+fn defined_in(zone: &str, server: SourceKind, sql: &str) -> String {
     let define = || {
         let report = Report::parse(sql, server)?;
         let tables: Vec<_> = report.tables().iter().map(|named| read_table(&named.table)).collect();
@@ -65,8 +70,12 @@ fn defined_for(server: SourceKind, sql: &str) -> String {
             let file = ConfigFile { file: "a.toml".into(), text: definitions.sections(None) };
             Loaded::new(Layers::new(Some(file), [])).map(drop).map_err(|error| error.to_string())
         };
-        let differences: String =
-            shape.remarks.differences_in("Europe/Berlin").map(|it| format!("unsure: {it}\n")).collect();
+        let differences: String = shape
+            .remarks
+            .differences_in(&Calendar::new(zone).unwrap())
+            .iter()
+            .map(|it| format!("unsure: {it}\n"))
+            .collect();
         let sections = ReportDefinitions::new(&shape, check)?.sections(None);
         Ok::<_, String>(format!("{sections}{differences}{}", shape.remarks.notes.join("\n")))
     };
@@ -423,6 +432,24 @@ fn a_short_year_is_refused_and_what_depends_on_a_locale_or_on_a_change_of_clocks
     assert!(!of("season = 2026").contains("error"));
     assert!(of("hour(paid_at) = 2").contains("skipped hour") && !of("hour(seen_at) = 2").contains("skipped hour"));
     assert_has(&sales_where("note ilike 'ä%'"), &["the locale C"]);
+}
+
+#[test]
+fn a_condition_that_a_change_of_clocks_can_alter_is_named_only_in_such_a_zone() {
+    let of = |zone: &str, condition: &str| defined_in(zone, SourceKind::Postgres, &sales_where(condition));
+    for (condition, remark) in [
+        ("seen_at >= '2026-10-25 02:30'", "change on 2026-10-25"),
+        ("paid_at < '2026-03-29 03:00'", "change on 2026-03-29"),
+        ("seen_at at time zone 'UTC' >= '2026-03-29 03:00'", "change on 2026-03-29"),
+        ("date(date_trunc('day', paid_at) + interval '24 hours') > '2026-01-01'", "skipped hour"),
+        ("paid_at >= seen_at at time zone 'Europe/Berlin'", "skipped hour"),
+    ] {
+        assert!(of("Europe/Berlin", condition).contains(remark), "{}", of("Europe/Berlin", condition));
+        assert!(!of("UTC", condition).contains("unsure:"), "{}", of("UTC", condition));
+    }
+    let usual = "paid_at between '2026-03-01' and '2026-03-31 23:59:59'";
+    assert!(!of("Europe/Berlin", usual).contains("unsure:"));
+    assert!(of("America/Nuuk", usual).contains("counts on the next day"));
 }
 
 #[test]

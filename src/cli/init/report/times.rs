@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use chrono::NaiveDate;
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{
     BinaryOperator, DataType, DateTimeField, Expr, TypedString, Value, ValueWithSpan, visit_expressions,
@@ -14,15 +15,12 @@ use sqlparser::ast::{
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
-use super::syntax::{any_part, as_column, as_number, as_text, as_value, bare, call, is_constant, is_interval};
+use super::syntax::{as_number, as_text, as_value, bare, call, is_constant};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
 const DATE_LENGTH: usize = "2026-01-01".len();
 const SECOND_DIGITS: usize = 6;
-/// Functions of a time of day, or of the hours between two times.
-const BY_THE_CLOCK: [&str; 8] =
-    ["hour", "time", "timestampdiff", "timestampadd", "timediff", "date_add", "date_sub", "convert_tz"];
 
 /// Turns a time without a zone that gets one, and is then shown in another, into `convert_tz`. An error says why it is refused.
 pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
@@ -77,6 +75,13 @@ fn typed_constants<'e>(expr: &'e Expr, scope: &ReportScope<'_>) -> Option<(&'e E
     let times = operands.iter().filter(|operand| scope.kind(operand).is_some_and(ValueKind::is_time));
     let constant = |operand: &&'e Expr| if let Expr::Value(value) = bare(operand) { Some(value) } else { None };
     Some((*times.max_by_key(|time| scope.kind(time))?, operands.iter().filter_map(constant).collect()))
+}
+
+/// The dates of the constants that meet a timestamp here.
+pub fn constant_dates(expr: &Expr, scope: &ReportScope<'_>) -> Vec<NaiveDate> {
+    let constants = typed_constants(expr, scope).filter(|(time, _)| scope.kind(time) == Some(ValueKind::Timestamp));
+    let texts = constants.into_iter().flat_map(|(_, all)| all).filter_map(|it| it.value.clone().into_string());
+    texts.filter_map(|text| text.trim().split([' ', 'T']).next()?.parse().ok()).collect()
 }
 
 /// PostgreSQL makes a date of a constant that meets one.
@@ -145,39 +150,6 @@ pub fn fraction_remark(expr: &Expr, scope: &ReportScope<'_>, server: SourceKind)
             .is_some_and(|unit| ["epoch", "second"].contains(&unit.to_lowercase().as_str())),
     };
     has_fraction.then(|| format!("{expr} gives whole seconds. The database keeps their fractions"))
-}
-
-/// Has it a span in units shorter than a day?
-fn counts_hours(expr: &Expr) -> bool {
-    let is_short = |span: &Expr| {
-        let text = span.to_string().to_lowercase();
-        let mut words = text.split(|letter: char| !letter.is_alphabetic());
-        text.replace("::", "").contains(':')
-            || words
-                .any(|word| word == "m" || word == "s" || ["h", "mi", "sec"].iter().any(|unit| word.starts_with(unit)))
-    };
-    any_part(expr, |part| is_interval(part) && is_short(part))
-        || !arguments_of(expr, &["timestampdiff", "timestampadd"]).is_empty()
-}
-
-/// holdfast keeps a time without a zone as an instant. So it has none in an hour that clocks skip, and counts real hours.
-pub fn clock_change_remark(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
-    let is_hours = |field: &DateTimeField| matches!(field, DateTimeField::Hour | DateTimeField::Epoch);
-    let times: Vec<&Expr> = match expr {
-        Expr::Extract { field, expr, .. } if is_hours(field) => vec![expr],
-        Expr::Cast { expr, data_type: DataType::Time(..), .. } => vec![expr],
-        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } => vec![left, right],
-        Expr::AtTimeZone { timestamp, .. } => vec![timestamp],
-        _ => arguments_of(expr, &BY_THE_CLOCK),
-    };
-    let is_local = |time: &&Expr| scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true);
-    let date = times.iter().copied().find(|time| scope.kind(time) == Some(ValueKind::Date) && counts_hours(expr));
-    // One that is computed is named where it is.
-    let time = times.into_iter().filter(|time| as_column(time).is_some()).find(is_local).or(date)?;
-    Some(format!(
-        "{time} has no zone, and is kept as an instant of --timezone. If clocks change there, a time in the skipped hour \
-         is an hour later here, and a span across the change is an hour longer or shorter"
-    ))
 }
 
 /// Of MySQL, which computes with the digits of a time: January 31 plus 1 is 20260132.

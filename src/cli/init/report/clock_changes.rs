@@ -1,0 +1,94 @@
+//! Names the parts of a report that a change of clocks can make differ from the database. Pure.
+//!
+//! Invariant: holdfast keeps a time without a zone as an instant. So it has none in an hour that clocks skip, and counts real hours.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use chrono::NaiveDate;
+use holdfast_model::block::Day;
+use holdfast_model::window::Calendar;
+use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr};
+
+use super::kinds::{ReportScope, ValueKind};
+use super::operands::{arguments_of, compared};
+use super::syntax::{any_part, as_column, is_constant, is_interval};
+use super::times::constant_dates;
+
+const DAY_US: i64 = 86_400_000_000;
+/// From 2000 to 2037.
+const SEARCHED_DAYS: Range<Day> = 10_957..24_837;
+/// Functions of a time of day, or of the hours between two times.
+const BY_THE_CLOCK: [&str; 8] =
+    ["hour", "time", "timestampdiff", "timestampadd", "timediff", "date_add", "date_sub", "convert_tz"];
+
+#[derive(Debug, Default)]
+pub struct ClockDependence {
+    /// Times without a zone whose hour matters.
+    by_the_hour: BTreeSet<String>,
+    /// The first time without a zone, whatever it is used for.
+    local_time: Option<String>,
+    constant_dates: BTreeSet<NaiveDate>,
+}
+
+impl ClockDependence {
+    pub(super) fn note(&mut self, expr: &Expr, scope: &ReportScope<'_>) {
+        self.by_the_hour.extend(read_by_the_hour(expr, scope).map(Expr::to_string));
+        self.constant_dates.extend(constant_dates(expr, scope));
+        if (as_column(expr).is_some() || matches!(expr, Expr::AtTimeZone { .. })) && is_local(expr, scope) {
+            self.local_time.get_or_insert_with(|| expr.to_string());
+        }
+    }
+
+    pub fn differences_in(&self, calendar: &Calendar) -> Vec<String> {
+        let zone = calendar.name();
+        let is_change = |day: Day| calendar.day_start(day + 1) - calendar.day_start(day) != DAY_US;
+        let skips_end = |day: Day| calendar.day_of(calendar.instant_of_local((i64::from(day) + 1) * DAY_US - 1)) != day;
+        let hours = self.by_the_hour.iter().filter(|_| zone != "UTC").map(|time| {
+            format!(
+                "{time} has no zone, and is kept as an instant of --timezone. If clocks change there, a time in the skipped hour \
+                 is an hour later here, and a span across the change is an hour longer or shorter"
+            )
+        });
+        let days = self.local_time.iter().filter(|_| SEARCHED_DAYS.into_iter().any(skips_end)).map(|time| {
+            format!("{time} has no zone, and {zone} skips the last hour of some days: a time in it counts on the next day here")
+        });
+        let constants = self.constant_dates.iter().filter(|date| is_change(date.to_epoch_days())).map(|date| {
+            format!("clocks in {zone} change on {date}, so a time of that day may mean another instant here")
+        });
+        hours.chain(days).chain(constants).collect()
+    }
+}
+
+fn is_local(time: &Expr, scope: &ReportScope<'_>) -> bool {
+    scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true) && !is_constant(time)
+}
+
+/// Has it a span in units shorter than a day?
+fn counts_hours(expr: &Expr) -> bool {
+    let is_short = |span: &Expr| {
+        let text = span.to_string().to_lowercase();
+        let mut words = text.split(|letter: char| !letter.is_alphabetic());
+        text.replace("::", "").contains(':')
+            || words
+                .any(|word| word == "m" || word == "s" || ["h", "mi", "sec"].iter().any(|unit| word.starts_with(unit)))
+    };
+    any_part(expr, |part| is_interval(part) && is_short(part))
+        || !arguments_of(expr, &["timestampdiff", "timestampadd"]).is_empty()
+}
+
+/// An operand without a zone of which more than the day matters.
+fn read_by_the_hour<'e>(expr: &'e Expr, scope: &ReportScope<'_>) -> Option<&'e Expr> {
+    let is_hours = |field: &DateTimeField| matches!(field, DateTimeField::Hour | DateTimeField::Epoch);
+    let variables = Vec::from_iter(compared(expr).into_iter().filter(|operand| !is_constant(operand)));
+    let times: Vec<&Expr> = match expr {
+        _ if variables.len() > 1 => variables,
+        Expr::Extract { field, expr, .. } if is_hours(field) => vec![expr],
+        Expr::Cast { expr, data_type: DataType::Time(..), .. } => vec![expr],
+        Expr::BinaryOp { left, op: BinaryOperator::Plus | BinaryOperator::Minus, right } => vec![left, right],
+        Expr::AtTimeZone { timestamp, .. } => vec![timestamp],
+        _ => arguments_of(expr, &BY_THE_CLOCK),
+    };
+    let date = times.iter().copied().find(|time| scope.kind(time) == Some(ValueKind::Date) && counts_hours(expr));
+    times.into_iter().find(|time| is_local(time, scope)).or(date)
+}

@@ -32,7 +32,8 @@ impl ServerZone {
     pub fn difference(&self, calendar: &Calendar, now_us: i64) -> Option<String> {
         let ours = |weeks_ago: usize| calendar.offset_us(now_us - weeks_ago as i64 * WEEK_US) / MINUTE_US;
         let (weeks_ago, minutes) = self.weekly_offsets.iter().enumerate().find(|(at, theirs)| ours(*at) != **theirs)?;
-        let (name, offset) = (calendar.name(), offset_text(*minutes));
+        let name = calendar.name();
+        let offset = offset_text(*minutes);
         let season = if weeks_ago == 0 { "" } else { " for part of the year" };
         Some(format!(
             "days begin in {name}, but the database's own sessions are at {offset}{season}, where the query may give other days"
@@ -64,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_zone_that_agrees_only_in_this_season_differs() {
-        let (london, january_us) = (Calendar::new("Europe/London").unwrap(), 1_799_000_000_000_000);
+        let london = Calendar::new("Europe/London").unwrap();
+        let january_us = 1_799_000_000_000_000;
         let offset = |weeks_ago| london.offset_us(january_us - weeks_ago as i64 * WEEK_US) / MINUTE_US;
         let server = ServerZone { weekly_offsets: (0..COMPARED_WEEKS).map(offset).collect(), knows_names: true };
         assert_eq!(server.difference(&london, january_us), None);

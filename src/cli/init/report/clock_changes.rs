@@ -8,6 +8,7 @@ use std::ops::Range;
 use chrono::NaiveDate;
 use holdfast_model::block::Day;
 use holdfast_model::window::Calendar;
+use holdfast_model::zone_rules::DAY_US;
 use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr};
 
 use super::kinds::{ReportScope, ValueKind};
@@ -15,7 +16,6 @@ use super::operands::{arguments_of, compared};
 use super::syntax::{any_part, as_column, is_constant, is_interval};
 use super::times::constant_dates;
 
-const DAY_US: i64 = 86_400_000_000;
 /// From 2000 to 2037.
 const SEARCHED_DAYS: Range<Day> = 10_957..24_837;
 /// Functions of a time of day, or of the hours between two times.
@@ -32,7 +32,7 @@ pub struct ClockDependence {
 }
 
 impl ClockDependence {
-    pub(super) fn note(&mut self, expr: &Expr, scope: &ReportScope<'_>) {
+    pub(super) fn visit(&mut self, expr: &Expr, scope: &ReportScope<'_>) {
         self.by_the_hour.extend(read_by_the_hour(expr, scope).map(Expr::to_string));
         self.constant_dates.extend(constant_dates(expr, scope));
         if (as_column(expr).is_some() || matches!(expr, Expr::AtTimeZone { .. })) && is_local(expr, scope) {
@@ -44,7 +44,7 @@ impl ClockDependence {
         let zone = calendar.name();
         let is_change = |day: Day| calendar.day_start(day + 1) - calendar.day_start(day) != DAY_US;
         let skips_end = |day: Day| calendar.day_of(calendar.instant_of_local((i64::from(day) + 1) * DAY_US - 1)) != day;
-        let hours = self.by_the_hour.iter().filter(|_| zone != "UTC").map(|time| {
+        let hours = self.by_the_hour.iter().filter(|_| SEARCHED_DAYS.into_iter().any(is_change)).map(|time| {
             format!(
                 "{time} has no zone, and is kept as an instant of --timezone. If clocks change there, a time in the skipped hour \
                  is an hour later here, and a span across the change is an hour longer or shorter"

@@ -140,7 +140,7 @@ impl Rewriter<'_> {
             self.rounded = coarsely_rounded(expr).cloned();
         }
         self.remarks.differences.extend(times::fraction_remark(expr, self.scope, self.server));
-        self.remarks.clocks.note(expr, self.scope);
+        self.remarks.clocks.visit(expr, self.scope);
         if self.server != SourceKind::Postgres {
             times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
             times::zero_date_to_null(expr, self.scope)?;
@@ -160,7 +160,7 @@ impl Rewriter<'_> {
         self.remarks.differences.extend(padding::trim_partners(expr, self.scope));
         times::convert_zones(expr, self.scope)?;
         // That may have made a `convert_tz`, whose call is not visited again.
-        self.remarks.clocks.note(expr, self.scope);
+        self.remarks.clocks.visit(expr, self.scope);
         Ok(())
     }
 

@@ -445,7 +445,9 @@ fn a_condition_that_a_change_of_clocks_can_alter_is_named_only_in_such_a_zone() 
         ("paid_at >= seen_at at time zone 'Europe/Berlin'", "skipped hour"),
     ] {
         assert!(of("Europe/Berlin", condition).contains(remark), "{}", of("Europe/Berlin", condition));
-        assert!(!of("UTC", condition).contains("unsure:"), "{}", of("UTC", condition));
+        for zone in ["UTC", "Asia/Shanghai"] {
+            assert!(!of(zone, condition).contains("unsure:"), "{}", of(zone, condition));
+        }
     }
     let usual = "paid_at between '2026-03-01' and '2026-03-31 23:59:59'";
     assert!(!of("Europe/Berlin", usual).contains("unsure:"));

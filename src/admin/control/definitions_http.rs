@@ -1,6 +1,7 @@
 //! `GET` and `PUT /api/v1/definitions`: what is counted, changed while all goes on.
 //!
-//! Invariant: a change is made as a whole or not at all. 200 means that it is in force here, and at all slaves that are there.
+//! Invariant: a change is made as a whole or not at all, and never over one that was made while it waited. 200 means that it is in force
+//! here, and at all slaves that are there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -219,20 +220,24 @@ pub async fn define(
     body: web::Bytes,
 ) -> Result<HttpResponse, Problem> {
     let document: DefinitionsDocument = read_body(&body, r#"{"table": […], "metric": […]}, as GET gives it"#)?;
+    let on_arrival = DefinitionsDocument::of(None, state.definitions.in_force().definitions);
     if !query.dry_run {
         // The masters take one change at a time.
         wait_for_slaves(&state).await;
     }
     let before = state.definitions.in_force();
     if document.version.is_some_and(|version| version != before.version) {
-        let detail = format!("the current version is {}; review it, and try again", before.version);
-        return Err(Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail));
+        return Err(changed_meanwhile(before.version));
     }
     let wanted = document.over(before.definitions.clone());
     let kept = keep_left_out(&before.definitions.tables, &mut wanted.tables.clone());
     let wanted = wanted.following(&before.definitions);
     let (changes, new) = state.definitions.check(wanted.clone()).await.map_err(problem)?;
     let is_same = changes.is_empty() && wanted == before.definitions;
+    // Waiting requests go on in any order. The client may have given this one up, and sent the other in its place.
+    if !is_same && DefinitionsDocument::of(None, before.definitions.clone()) != on_arrival {
+        return Err(changed_meanwhile(before.version));
+    }
     let listed = changes.iter().map(|change| change.text.as_str()).collect::<Vec<_>>().join("; ");
     let detail = match () {
         () if query.dry_run => "dry run".to_owned(),
@@ -318,6 +323,11 @@ async fn check_sources(
     Ok(unchecked)
 }
 
+fn changed_meanwhile(version: u64) -> Problem {
+    let detail = format!("the current version is {version}; review it, and try again");
+    Problem::new(StatusCode::CONFLICT, "refused", "The definitions have changed meanwhile", detail)
+}
+
 fn problem(error: DefinitionError) -> Problem {
     match error {
         DefinitionError::Unknown => {
@@ -334,3 +344,7 @@ fn problem(error: DefinitionError) -> Problem {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "definitions_http_tests.rs"]
+mod tests;

@@ -35,7 +35,8 @@ def run(options: argparse.Namespace, seed: int) -> tuple[int, str | None]:
         without = f" --without {' '.join(options.without)}" if options.without else ""
         flags = f"--first {seed} --seeds 1 --steps {options.steps}{without}"
         again = f"python3 -m tests.checks.model.check {options.binary} {flags}"
-        lines = [f"seed {seed}:", *life.steps, str(failure), f"logs and data: {folder}", f"again: {again}", ""]
+        # The reason comes first, since logs are often cut.
+        lines = [f"seed {seed}: {failure}", f"logs and data: {folder}", f"again: {again}", *life.steps, ""]
         return life.judge.compared, "\n".join(lines)
     finally:
         server.end_all()

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a replay gives each change the position that it had. A log that may be another one is an error, never followed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use holdfast_model::position::Position;
@@ -15,6 +15,7 @@ use crate::cascade::rule::KeyActions;
 use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
 use crate::chunks::key_bound::KeyBound;
 use crate::chunks::seen_changes::{CommittedIds, SeenCommits};
+use crate::compare::skipped_writes::SkippedWrites;
 use crate::join::key_match::KeyMatch;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
@@ -218,6 +219,13 @@ pub struct FollowedTable {
     pub is_parked: bool,
 }
 
+impl FollowedTable {
+    /// Does a comparison decide which of its rows are archived?
+    pub fn needs_skipped_writes(&self) -> bool {
+        self.captured.table.history.archives() && self.reading.is_being_compared()
+    }
+}
+
 /// What the log shows of a `[[table]]`'s tables at the place up to which it was read.
 pub struct LoggedTables {
     pub defined: Vec<DefinedTable>,
@@ -246,6 +254,8 @@ pub struct CutChanges {
     pub lacking_partition: BTreeSet<usize>,
     /// Labels of these changes that may be damaged, each with the index of its table.
     pub unsure_labels: BTreeSet<(usize, ShownLabel)>,
+    /// By table.
+    pub skipped_writes: BTreeMap<usize, SkippedWrites>,
     pub have_tables_changed: bool,
 }
 

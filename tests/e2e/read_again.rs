@@ -165,6 +165,44 @@ fn the_last_update_of_a_purged_row_counts_once_though_its_table_is_read_again() 
 }
 
 #[test]
+fn i1_an_update_that_a_reading_skips_puts_old_days_in_doubt_only_if_its_row_is_purged() {
+    let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    // The columns move between the cause of the reading and its start.
+    let migrate = |mut shop: CapturedShop, updated: i64, purged: i64| {
+        shop.server.kill();
+        shop.database.sql(&format!(
+            "use shop; set binlog_format = STATEMENT; update orders set amount = amount + 1 where id = 1; set binlog_format = ROW; \
+             alter table orders add extra_{updated} int first; update orders set amount = 15 where id = {updated}; \
+             delete from orders where id >= {purged}"
+        ));
+        shop.server = shop.sandbox.start();
+        shop
+    };
+    let shop = migrate(shop, 899, 900);
+    assert_eq!(shop.total(), 10_006);
+    let shop = migrate(shop, 800, 800);
+    let quality = || shop.server.client.query("select sum(total) from sales_day").body["quality"].to_string();
+    eventually("the doubt", LONG, || quality().contains("old-row-ambiguous"));
+    let recent = "select sum(total) from sales_day where window_start > current_date - 20";
+    assert!(shop.server.client.settled_number(recent) > 0);
+    assert_done(shop.run(&["source", "db", "reread"]));
+    assert_eq!(shop.total(), 10_007, "the operator has accepted the row as it was");
+    shop.server.kill();
+    shop.database
+        .sql("use shop; update orders set at = now() - interval 70 day where id = 2; delete from orders where id = 2");
+    shop.sandbox.configure(
+        &shop.config.replace("amount = \"int\",", "amount = \"int\", net = { type = \"int\", added = true },"),
+    );
+    let server = shop.sandbox.start();
+    eventually("the doubt about a row that has become old", LONG, || {
+        server.client.query("select sum(total) from sales_day").body["quality"]
+            .to_string()
+            .contains("old-row-ambiguous")
+    });
+}
+
+#[test]
 fn an_update_of_an_old_row_counts_between_two_purges_that_the_log_has_no_rows_of() {
     let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
     let Some(mut shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };

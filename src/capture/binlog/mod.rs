@@ -22,6 +22,7 @@ pub mod prepared_transactions;
 pub mod rotation;
 pub mod row;
 pub mod server_version;
+pub mod skipped_rows;
 pub mod source_tables;
 pub mod statement;
 pub mod table_map;

@@ -14,8 +14,9 @@ use super::definition;
 use super::event::{self, Action, BinlogEvent, RowsHeader, Truncated, kind};
 use super::logged_statement::LoggedStatement;
 use super::row::{RowDecodeError, RowDecoder};
+use super::skipped_rows::{SkippedColumns, SkippedRows, SkippedTable};
 use super::source_tables::{RowsChanged, SourceTable, SourceTables};
-use super::table_map::{self, StorageType, TableMapError};
+use super::table_map::{self, StorageType, TableMap, TableMapError};
 use super::unsure_labels::{ShownLabel, UnsureLabels};
 use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::cascade::parent_deletes::{CascadeLink, LoggedRow, ParentDeletes, ParentEvent, may_unlink};
@@ -80,6 +81,7 @@ pub struct TableMapping {
     watched_maps: BTreeMap<u64, (TableName, Vec<StorageType>)>,
     /// The `[[table]]`s that are left out.
     pub parked: Vec<usize>,
+    pub skipped: SkippedRows,
 }
 
 impl TableMapping {
@@ -99,6 +101,7 @@ impl TableMapping {
             watched: Vec::new(),
             watched_maps: BTreeMap::new(),
             parked: Vec::new(),
+            skipped: SkippedRows::default(),
         }
     }
 
@@ -151,6 +154,7 @@ impl TableMapping {
             if self.sources.is_in_snapshot(target, place.position())
                 && !self.sources.with_early_changes.contains(&target)
             {
+                self.skipped.add_prepared(target, &rows);
                 continue;
             }
             rows.reposition(place, &mut number);
@@ -168,6 +172,7 @@ impl TableMapping {
     pub fn clear_table_maps(&mut self) {
         self.maps.clear();
         self.watched_maps.clear();
+        self.skipped.tables.clear();
         self.parent_deletes.of_statement = StatementDeletes::default();
     }
 
@@ -271,12 +276,12 @@ impl TableMapping {
             Err(_) => {}
         }
         let captured = |name: &TableName| self.sources.captured(name, if is_xa { Position::LAST } else { at });
-        let mapped = match map {
+        let mapped = match &map {
             Ok(map) => {
                 let name = TableName::new(map.database.clone(), map.table.clone());
                 match captured(&name) {
                     None => None,
-                    Some((target, mapping)) => match mapping.layout(&map) {
+                    Some((target, mapping)) => match mapping.layout(map) {
                         Ok(layout) => Some(MappedTable {
                             labels: UnsureLabels::new(&name, &mapping),
                             name,
@@ -301,10 +306,24 @@ impl TableMapping {
             }
             Err(error) => return Err(BlockingError::unreadable(error.to_string(), remedy)),
         };
+        match map.ok().filter(|_| mapped.is_none()).and_then(|map| self.skipped_table(&map, at)) {
+            Some(table) => self.skipped.tables.insert(id, table),
+            None => self.skipped.tables.remove(&id),
+        };
         // No table map equals an empty one.
         let known = if at < self.settled_from { Vec::new() } else { body.to_vec() };
         self.maps.insert(id, (known, mapped));
         Ok(())
+    }
+
+    fn skipped_table(&self, map: &TableMap, at: Position) -> Option<SkippedTable> {
+        let name = TableName::new(&map.database, &map.table);
+        let is_of = |target: &usize| self.targets[*target].captured.has(&name, self.sources.case);
+        let target =
+            self.skipped.targets.iter().copied().find(|it| is_of(it) && self.sources.is_in_snapshot(*it, at))?;
+        let mapping = self.sources.captured(&name, Position::LAST).map(|(_, mapping)| mapping);
+        let columns = mapping.and_then(|mapping| Some(SkippedColumns { layout: mapping.layout(map).ok()?, mapping }));
+        Some(SkippedTable { target, columns })
     }
 
     /// Rows have a form that cannot be read. Their table is to be read again, if it is captured.
@@ -359,6 +378,7 @@ impl TableMapping {
         }
         let is_watched = !self.watched.is_empty() && unit.place.row_position(u32::MAX) > unit.floor;
         let watched = if is_watched { self.check_watched(event, Some(rows), unit.place.position()) } else { Ok(()) };
+        self.skipped.add_event(action, rows, |target| &self.targets[target].buffer);
         // Also after an error: in an XA transaction, reading goes on.
         let has_rows = self.buffer_rows((event, rows), action, unit);
         if event::ends_statement(event.body) && !self.parent_deletes.links.is_empty() {

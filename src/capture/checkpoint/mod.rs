@@ -121,6 +121,10 @@ pub struct TableReading {
 }
 
 impl TableReading {
+    pub fn is_being_compared(&self) -> bool {
+        matches!(self.pending, Some(PendingReading { stage: PendingStage::Comparing { .. }, .. }))
+    }
+
     /// As `PendingStage::Comparing` says.
     pub fn keeps_early_changes(&self) -> bool {
         matches!(

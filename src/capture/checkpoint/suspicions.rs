@@ -8,6 +8,7 @@ use holdfast_model::block::Day;
 use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
 use serde::{Deserialize, Serialize};
 
+use crate::compare::skipped_writes::SkippedWrites;
 use crate::compare::unsettled_inserts::UnsettledInserts;
 use crate::position::LogPlace;
 
@@ -21,6 +22,9 @@ pub struct TableSuspicions {
     open: BTreeMap<SuspicionCause, OpenSuspicion>,
     #[serde(skip_serializing_if = "UnsettledInserts::is_unused")]
     pub inserts: UnsettledInserts,
+    /// Until a reading's comparison has judged them.
+    #[serde(skip_serializing_if = "SkippedWrites::is_empty")]
+    pub skipped: SkippedWrites,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +51,7 @@ enum SuspicionStage {
 
 impl TableSuspicions {
     pub fn is_unused(&self) -> bool {
-        self.last_number == 0 && self.inserts.is_unused()
+        self.last_number == 0 && self.inserts.is_unused() && self.skipped.is_empty()
     }
 
     pub fn open(&self) -> impl Iterator<Item = (SuspicionCause, OpenSuspicion)> + '_ {
@@ -110,12 +114,18 @@ impl TableSuspicions {
     /// What outlasts a reading.
     pub fn after_reading(&self) -> Self {
         let open = self.open().filter(|(cause, _)| *cause == AMBIGUOUS).collect();
-        Self { last_number: self.last_number, open, inserts: UnsettledInserts::default() }
+        Self { last_number: self.last_number, open, ..Self::default() }
     }
 
-    /// What outlasts the start of a comparison beside the log. That one settles the inserts.
+    /// What outlasts the start of a comparison beside the log. That one settles the inserts and the skipped writes.
     pub fn before_comparison(&self) -> Self {
-        Self { inserts: self.inserts.clone(), ..self.after_reading() }
+        Self { inserts: self.inserts.clone(), skipped: self.skipped.clone(), ..self.after_reading() }
+    }
+
+    /// That comparison has ended.
+    pub fn settle_by_reading(&mut self) {
+        self.inserts.settle_by_reading();
+        self.skipped = SkippedWrites::default();
     }
 
     /// To be called before a reading, which seals the gap.

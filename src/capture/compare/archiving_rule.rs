@@ -13,6 +13,7 @@ use holdfast_model::table_history::RowTime;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::range_sums::{identity, row_bytes};
+use super::skipped_writes::SkippedWrites;
 use super::unsettled_inserts::UnsettledInserts;
 
 /// The database's clock, by which deletes count as archiving, may be so far ahead.
@@ -34,6 +35,8 @@ pub struct ArchivingRule {
     /// The database deleted no row later, Unix microseconds.
     pub at_us: i64,
     pub inserts: UnsettledInserts,
+    /// Only a reading has any.
+    pub skipped: SkippedWrites,
     /// An earlier comparison may have let them replace rows of this partition.
     pub may_be_spent: bool,
     /// Sorted [`traces`] of the old rows that are new under their partition keys.
@@ -70,7 +73,14 @@ pub struct RowHashes {
 impl ArchivingRule {
     /// Before any row is known to have moved.
     pub fn new(at_us: i64, inserts: UnsettledInserts) -> Self {
-        Self { at_us, inserts, may_be_spent: false, moved: Arc::default(), maybe_moved: Arc::default() }
+        Self {
+            at_us,
+            inserts,
+            skipped: SkippedWrites::default(),
+            may_be_spent: false,
+            moved: Arc::default(),
+            maybe_moved: Arc::default(),
+        }
     }
 
     /// May the log have inserted an old row of this time that is not listed?
@@ -78,7 +88,7 @@ impl ArchivingRule {
         self.inserts.compared.may_have_unlisted(time) && table.history.is_archived(time, self.at_us)
     }
 
-    /// Lets the archived versions of a key stay. Gives whether an inserted row may have replaced one of them.
+    /// Lets the archived versions of a key stay. Gives whether an inserted row or a skipped update may have replaced one of them.
     pub fn keep(&self, table: &Table, hashes: &RowHashes, versions: &mut [RowVersion]) -> bool {
         let is_old_surplus = |it: &RowVersion| it.lacking < 0 && table.history.is_archived(it.time, self.at_us);
         if !versions.iter().any(is_old_surplus) {
@@ -100,7 +110,8 @@ impl ArchivingRule {
         let mut possible = shown().filter(|time| self.may_be_unlisted(table, *time)).flatten().chain(listed);
         let has_lost_one = table.history.is_archived(self.inserts.compared.oldest_lost(), self.at_us);
         let may_have_moved = |at: &usize| self.maybe_moved.binary_search(&hashes.traces[versions[*at].row]).is_ok();
-        let is_ambiguous = staying.iter().any(|at| has_lost_one || may_have_moved(at))
+        let may_be_outdated = |at: &usize| self.skipped.may_have_updated(versions[*at].time);
+        let is_ambiguous = staying.iter().any(|at| has_lost_one || may_have_moved(at) || may_be_outdated(at))
             || possible.any(|time| self.staying(table, hashes, versions, Some(time)) != staying);
         staying.into_iter().for_each(|at| versions[at].lacking += 1);
         is_ambiguous

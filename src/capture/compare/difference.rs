@@ -28,7 +28,7 @@ const SHOWN_CHARS: usize = 80;
 pub struct ComparedDifference {
     /// Sorted by partition key.
     pub rows: RecordBatch,
-    /// It lets an archived row stay that an inserted one may have replaced.
+    /// It lets an archived row stay that an inserted or updated one may have replaced.
     pub is_ambiguous: bool,
 }
 

@@ -19,6 +19,7 @@ pub mod inserted_rows;
 pub mod later_changes;
 pub mod old_inserts;
 pub mod range_sums;
+pub mod skipped_writes;
 pub mod time_ranges;
 pub mod unsettled_inserts;
 

@@ -18,6 +18,7 @@ use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::TableComparison;
 use super::difference::{OldRows, at_position, counts, described, difference, parts, split_removals};
 use super::later_changes::LaterChanges;
+use super::skipped_writes::SkippedWrites;
 use super::unsettled_inserts::UnsettledInserts;
 use crate::rows::batch_cutter::BatchCutter;
 
@@ -135,6 +136,33 @@ fn an_old_row_stays_unless_the_database_has_another_version_of_it() {
     let wanted = [((1, 2, 10, 5), -1), ((1, 2, 10, 6), 1), ((1, 3, 10, 5), -1), ((1, 4, 90, 5), -1)];
     assert_eq!((listed(&found), counts(&found)), (wanted.to_vec(), (1, 3)));
     assert_eq!(described(&keyed, &found, 1).expect("they can be shown"), ["shop=1, id=2: had other values"]);
+}
+
+#[test]
+fn i1_an_archived_row_is_ambiguous_if_a_skipped_update_may_be_its_own() {
+    let keyed = table("key = ['id']\narchived_after_days = 30");
+    let counted = [batch(&keyed, &[((1, 1, 10, 5), 1), ((1, 2, 20, 5), 1), ((1, 3, 90, 5), 1)])];
+    let database = [batch(&keyed, &[((1, 2, 20, 6), 1)])];
+    let is_ambiguous = |day| {
+        let mut archived = ArchivingRule::new(DAY_100_US, UnsettledInserts::default());
+        archived.skipped.add_update(Some(day), Some(day));
+        difference(&keyed, (&database, &counted), &archived).expect("they can be compared").is_ambiguous
+    };
+    assert_eq!([10, 20, 90].map(is_ambiguous), [true, false, false]);
+}
+
+#[test]
+fn i1_a_skipped_write_may_hide_an_archived_row_if_it_makes_an_old_one_or_has_no_time() {
+    let keyed = table("key = ['id']\narchived_after_days = 30");
+    let may_hide = |skip: &dyn Fn(&mut SkippedWrites)| {
+        let (mut of_cut, mut all) = (SkippedWrites::default(), SkippedWrites::default());
+        skip(&mut of_cut);
+        all.unite(&of_cut);
+        all.may_hide_archived_row(&keyed.history, DAY_100_US)
+    };
+    assert_eq!([Some(10), Some(90), None].map(|day| may_hide(&|it| it.add_insert(day))), [true, false, false]);
+    assert_eq!([Some(10), Some(90), None].map(|day| may_hide(&|it| it.add_update(day, Some(10)))), [false, true, true]);
+    assert!(may_hide(&SkippedWrites::add_undated));
 }
 
 #[test]

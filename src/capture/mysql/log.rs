@@ -108,11 +108,13 @@ fn mapping_of(
         sources.push(SourceTable { name, since, role });
     }
     let parent_deletes = ParentDeletes::new(cascade_links(&tables));
+    let with_skipped = (0..tables.len()).filter(|target| tables[*target].needs_skipped_writes()).collect();
     let split =
         |it: FollowedTable| (TargetTable { captured: it.captured, buffer: it.buffer }, (it.reading, it.is_parked));
     let (targets, readings): (_, Vec<_>) = tables.into_iter().map(split).unzip();
     let mut mapping = TableMapping::new(targets, sources);
     (mapping.sources_mut().case, mapping.parent_deletes) = (case, parent_deletes);
+    mapping.skipped.targets = with_skipped;
     for (target, (reading, is_parked)) in readings.into_iter().enumerate() {
         mapping.sources_mut().with_early_changes.extend(reading.keeps_early_changes().then_some(target));
         mapping.sources_mut().undefined.extend(reading.undefined);
@@ -206,6 +208,7 @@ impl SourceLog for MysqlLog {
             doubted: std::mem::take(&mut reader.mapping().sources_mut().doubted),
             suspected: swapped.into_iter().map(|table| (table, SuspicionCause::Swap)).collect(),
             unsure_labels: std::mem::take(&mut reader.mapping().unsure_labels),
+            skipped_writes: std::mem::take(&mut reader.mapping().skipped.writes),
             have_tables_changed,
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! Invariant: all captured rows up to `position` were buffered, each once, however often the server sends them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -19,6 +19,7 @@ use super::message::{CommitRecord, RowVerb, SentRelation, WalMessage, WireBytes}
 use super::resume::{LastRead, TableFingerprints, other_log};
 use super::route::{RelationRoute, RouteTarget};
 use crate::blocking_error::BlockingError;
+use crate::compare::skipped_writes::SkippedWrites;
 use crate::interface::{CutChanges, FollowedTable};
 use crate::position::{LogPlace, without_time};
 use crate::rows::cell::SourceCell;
@@ -64,6 +65,8 @@ pub struct WalReader {
     last_deletes: HashMap<usize, (u32, Vec<u8>)>,
     /// The `[[table]]`s with a change that was left out since the last cut, though it may be theirs.
     ambiguous: BTreeSet<usize>,
+    /// By `[[table]]`, since the last cut.
+    skipped_writes: BTreeMap<usize, SkippedWrites>,
     read_to: Position,
     cut_to: Position,
     /// Of the rows that are not cut: those of complete transactions, and the others.
@@ -98,6 +101,7 @@ impl WalReader {
             ids: Vec::new(),
             last_deletes: HashMap::new(),
             ambiguous: BTreeSet::new(),
+            skipped_writes: BTreeMap::new(),
             read_to: floor,
             cut_to: floor,
             sizes: Default::default(),
@@ -204,11 +208,22 @@ impl WalReader {
     fn add_relation(&mut self, oid: u32, mut sent: SentRelation) {
         let CheckedCatalog { catalog, fingerprints, trees, .. } = &*self.checked;
         let mut routes = Vec::new();
-        for (index, (FollowedTable { captured, reading, .. }, trees)) in self.tables.iter().zip(trees).enumerate() {
+        for (index, (table @ FollowedTable { captured, reading, .. }, trees)) in
+            self.tables.iter().zip(trees).enumerate()
+        {
             let Some(fingerprint) = fingerprints.get(&*captured.table.name) else { continue };
             let has_heirs = self.tables.iter().any(|it| it.captured.inherits_from(captured));
             let keeps_early_changes = reading.keeps_early_changes();
-            let target = RouteTarget { index, captured, has_heirs, keeps_early_changes, catalog, trees, fingerprint };
+            let target = RouteTarget {
+                index,
+                captured,
+                has_heirs,
+                keeps_early_changes,
+                needs_skipped_writes: table.needs_skipped_writes(),
+                catalog,
+                trees,
+                fingerprint,
+            };
             routes.extend(target.route(oid, &sent, self.published));
         }
         if routes.is_empty() {
@@ -252,7 +267,15 @@ impl WalReader {
 
         let (_, routes) = self.relations.get(&oid).ok_or_else(malformed)?;
         for route in routes {
-            let Some(as_of) = route.read_as_of(lsn, images, tuples) else { continue };
+            let Some(as_of) = route.read_as_of(lsn, images, tuples) else {
+                if verb != RowVerb::Delete && route.is_skipped(lsn) {
+                    let writes = self.skipped_writes.entry(route.target).or_default();
+                    if route.date(verb, tuples, &self.tables[route.target].buffer, writes).is_none() {
+                        writes.add_undated();
+                    }
+                }
+                continue;
+            };
             if route.may_have_left {
                 // Its rows are archived, or a reading compares them. So a delete changes nothing either way.
                 self.ambiguous.extend((verb != RowVerb::Delete && end > self.read_to).then_some(route.target));
@@ -316,6 +339,7 @@ impl WalReader {
                 .into_iter()
                 .map(|it| (it, SuspicionCause::AmbiguousInsert))
                 .collect(),
+            skipped_writes: std::mem::take(&mut self.skipped_writes),
             ..CutChanges::default()
         }
     }

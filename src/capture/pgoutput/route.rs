@@ -12,13 +12,15 @@ use super::catalog::{CatalogColumn, GeneratedKind, ServerCatalog};
 use super::fingerprint::TableFingerprint;
 use super::layout::{TableTree, stored_type};
 use super::lsn::Lsn;
-use super::message::{SentRelation, TupleValue, WireBytes};
+use super::message::{RowVerb, SentRelation, TupleValue, WireBytes};
 use super::value::PrintedForm;
 use crate::binlog::column_mapping::find_columns;
+use crate::compare::skipped_writes::SkippedWrites;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::RowImage;
 use crate::rows::column_conversion::UsedColumn;
+use crate::rows::row_buffer::RowBuffer;
 use crate::rows::table_names::{NameCase, TableName};
 
 /// A `[[table]]` as the catalog has it now.
@@ -27,6 +29,7 @@ pub struct RouteTarget<'a> {
     pub captured: &'a CapturedTable,
     pub has_heirs: bool,
     pub keeps_early_changes: bool,
+    pub needs_skipped_writes: bool,
     pub catalog: &'a ServerCatalog,
     pub trees: &'a [TableTree],
     pub fingerprint: &'a TableFingerprint,
@@ -38,6 +41,9 @@ pub struct RelationRoute {
     /// Rows of other commits do not concern the `[[table]]`.
     pub commits: Range<Lsn>,
     keeps_early_changes: bool,
+    needs_skipped_writes: bool,
+    /// Found by its name alone, since the other columns may have changed. `None`: it had another name or type.
+    time: Option<SentTime>,
     /// It is not known whether its changes are still those of the `[[table]]`.
     pub may_have_left: bool,
     pub has_heirs: bool,
@@ -56,6 +62,13 @@ struct SentColumn {
     form: PrintedForm,
     /// Those of an enum, sorted, and from where on each is known.
     labels: Option<Vec<(Vec<u8>, Lsn)>>,
+}
+
+struct SentTime {
+    /// Among the row's values.
+    index: usize,
+    form: PrintedForm,
+    used: UsedColumn,
 }
 
 impl SentColumn {
@@ -99,12 +112,22 @@ impl RouteTarget<'_> {
             name,
             commits: self.fingerprint.since..until,
             keeps_early_changes: self.keeps_early_changes,
+            needs_skipped_writes: self.needs_skipped_writes,
+            time: tree.or(self.trees.first()).and_then(|tree| self.time(tree, sent)),
             has_heirs: self.has_heirs,
             used: tree.map(|it| it.mapping.used.clone()).unwrap_or_default(),
             // The numbers of its own columns are gone with it, so only their names tell.
             known_from: if archived_at.is_some() { known_from.max(self.fingerprint.names_from()) } else { known_from },
             columns,
         })
+    }
+
+    fn time(&self, tree: &TableTree, sent: &SentRelation) -> Option<SentTime> {
+        let cell = self.captured.table.time;
+        let column = tree.columns(&self.catalog.relations[&tree.root]).nth(cell)?;
+        let is_it = |sent: &(String, u32)| sent.0 == column.name && stored_type(sent.1) == stored_type(column.type_oid);
+        let index = sent.columns.iter().position(is_it)?;
+        Some(SentTime { index, form: tree.forms[cell], used: tree.mapping.used[cell].clone() })
     }
 
     /// `indexes`: where the messages have the names of the `[[table]]`'s columns.
@@ -152,6 +175,37 @@ impl RelationRoute {
         }
         let mut cells = vec![SourceCell::Null; self.used.len()];
         images.iter().all(|image| self.read_tuple(&mut tuples, (since, *image), &mut cells).is_ok()).then_some(since)
+    }
+
+    /// Of an insert or update that is not read: must the table's reading know of it?
+    pub fn is_skipped(&self, lsn: Lsn) -> bool {
+        self.needs_skipped_writes && lsn < self.commits.start
+    }
+
+    /// `None`: it cannot be read.
+    pub fn date(
+        &self,
+        verb: RowVerb,
+        mut tuples: WireBytes<'_>,
+        buffer: &RowBuffer,
+        writes: &mut SkippedWrites,
+    ) -> Option<()> {
+        let time = self.time.as_ref()?;
+        let mut next = |kind: u8| {
+            let count = tuples.u8().filter(|found| *found == kind).and(tuples.u16())?;
+            let values = (0..count).map(|_| tuples.value()).collect::<Option<Vec<_>>>()?;
+            let cell = match values.get(time.index)? {
+                TupleValue::Text(text) => time.form.cell(text),
+                TupleValue::Null => SourceCell::Null,
+                TupleValue::Unchanged => return None,
+            };
+            buffer.time_of(&time.used, cell).ok()
+        };
+        match verb {
+            RowVerb::Update => writes.add_update(next(b'O')?, next(b'N')?),
+            _ => writes.add_insert(next(b'N')?),
+        }
+        Some(())
     }
 
     /// The deleted row, if it is the `inserted` one. An update into another partition is logged as these two.

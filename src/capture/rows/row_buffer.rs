@@ -191,6 +191,20 @@ impl RowBuffer {
         value.into_key()
     }
 
+    /// The time of a row that is not kept.
+    pub fn time_of(&self, used: &UsedColumn, cell: SourceCell<'_>) -> Result<Option<RowTime>, FitError> {
+        let column = &self.table.columns[self.table.time];
+        let mut value = BufferedColumn::new(column.kind);
+        match value.push(column, &used.conversion, cell, self.zone) {
+            Err(FitError::Null) => Ok(None),
+            pushed => pushed.map(|()| value.time(0)),
+        }
+    }
+
+    pub fn times_with_weight(&self, weight: i64) -> impl Iterator<Item = Option<RowTime>> {
+        (0..self.weights.len()).filter(move |row| self.weights[*row] == weight).map(|row| self.time(row))
+    }
+
     /// Has the last row this position?
     pub fn ends_at(&self, position: Position) -> bool {
         self.positions.last() == Some(&(position.0 as i128))

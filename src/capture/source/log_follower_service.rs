@@ -262,6 +262,9 @@ impl LogFollower {
             let before = archived_until_us.and_then(|until_us| archived_before(&captured.table, until_us));
             self.suspect(parts, captured, *cause, before, place);
         }
+        for (table, writes) in &cut.skipped_writes {
+            parts.known.suspicions(&parts.tables[*table].table.name, |it| it.skipped.unite(writes));
+        }
         for table in &cut.lacking_partition {
             self.suspect(parts, &parts.tables[*table], SuspicionCause::PassingPartition, None, None);
         }

@@ -27,6 +27,7 @@ use super::reading_stream_service::ReadingStream;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::{ChunkProgress, PendingReading, PendingStage, READING_END};
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, TableGeneration};
 use crate::chunks::chunk_buffer::ChunkRows;
 use crate::compare::compared_rows::ComparedSide;
@@ -248,7 +249,7 @@ impl TableReader {
         }
         stream.publish_difference(&comparison).await?;
         pending.published_to = stream.settle().await;
-        parts.known.suspicions(table, |it| it.inserts.settle_by_reading());
+        parts.known.suspicions(table, TableSuspicions::settle_by_reading);
         Ok(())
     }
 

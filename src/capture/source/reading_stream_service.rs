@@ -17,6 +17,7 @@ use super::retraction_service::{StreamIncarnation, partitions};
 use super::suspicion_service::SuspectedTable;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::Checkpoint;
+use crate::checkpoint::suspicions::TableSuspicions;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::difference;
 use crate::rows::batch_cutter::BatchCutter;
@@ -93,8 +94,12 @@ impl ReadingStream {
     pub async fn publish_difference(&mut self, comparison: &TableComparison) -> Result<(), WorkError> {
         let parts = self.parts.clone();
         let table = self.captured.table.clone();
-        let inserts = parts.known.suspicions(&table.name, |it| it.inserts.clone());
-        let archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserts).await?;
+        let TableSuspicions { inserts, skipped, .. } = parts.known.suspicions(&table.name, |it| it.clone());
+        let mut archived = comparison.archiving_rule(archiving_time_us(&parts.clock, &table)?, inserts).await?;
+        if skipped.may_hide_archived_row(&table.history, archived.at_us) {
+            self.suspected().note_ambiguity(archived.at_us);
+        }
+        archived.skipped = skipped;
         let mut held = Vec::new();
         let mut published = Vec::new();
         for partition in partitions(&parts) {

@@ -308,10 +308,11 @@ async fn read_tables(
     // On an idle server, heartbeats have moved the log's follower past the snapshot's place. It goes on from there.
     let to = if without_time(followed_to) == position { followed_to } else { position };
     for (index, captured) in captured.iter().enumerate().filter(|(_, it)| needs_each_change(parts, it)) {
-        if let Some(log) = continued.filter(|log| decode_alike(captured, &log.resume, &resume, case)) {
+        let Some(log) = continued else { break };
+        if decode_alike(captured, &log.resume, &resume, case) {
             reading.keep_early_changes(parts, index, captured, Span::new(log.position.min(to), to)).await?;
-            resume.archive_relations_of(&log.resume, &captured.table.name);
         }
+        resume.archive_relations_of(&log.resume, &captured.table.name);
     }
     for (captured, stage) in captured.iter().zip(reading.finish(parts, to, at_ms).await?) {
         match stage {

@@ -283,6 +283,27 @@ WITH_UNUSED = f"""create table orders (unused int, {COLUMNS}, primary key (id));
 
 
 @case(WITH_UNUSED)
+def the_last_update_of_a_purged_row_is_in_doubt_if_another_column_is_captured_meanwhile(shop: Shop) -> None:
+    rows = "select id, shop, status, amount, at, note from orders"
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = f"({rows} union all table archive) as both_tables"
+    shop.run("update orders set at = at - interval '1 day' where id = 901")
+    shop.start()
+    with shop.killed():
+        shop.run("update orders set amount = 19 where id = 901", "alter table orders add rank int")
+        shop.run(f"insert into archive {rows} where id = 900; delete from orders where id = 900")
+        shop.columns |= {"rank.type": "int", "rank.added": True}
+    shop.agrees()
+    shop.until_confirmed()
+    with shop.killed():
+        shop.run("update orders set rank = 1 where id = 901")
+        shop.run(f"insert into archive {rows} where id = 901; delete from orders where id = 901")
+        shop.columns |= {"unused.type": "int", "unused.added": True}
+    shop.holdfast.until("the doubt", lambda: "old-row-ambiguous" in str(shop.ask(next(iter(QUERIES)))["quality"]))
+    shop.holdfast.command("source", "shop", "reread")
+
+
+@case(WITH_UNUSED)
 def the_last_update_of_a_purged_row_counts_though_a_copy_without_a_column_takes_its_place(shop: Shop) -> None:
     rows = "select id, shop, status, amount, at, note from orders"
     shop.table_keys = "archived_after_days = 20"

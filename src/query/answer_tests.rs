@@ -32,6 +32,7 @@ fn sample() -> RecordBatch {
 
 fn quality() -> Quality {
     let asked = QueryScope {
+        is_by_key: false,
         metric_table: "gmv_hour",
         table: "orders",
         source: None,

@@ -132,6 +132,8 @@ pub struct QueryScope<'a> {
     pub source: Option<&'a str>,
     /// The partition keys asked for; `None`: all.
     pub keys: Option<&'a [Key]>,
+    /// Its rows are used key by key, so nobody misses those of no key.
+    pub is_by_key: bool,
     /// The time range of the windows asked for (Unix milliseconds, end exclusive); `i64::MIN` and `MAX` if open.
     pub from_ms: i64,
     pub to_ms: i64,
@@ -523,7 +525,7 @@ fn cut_off<T>(listed: &mut Vec<T>) -> u64 {
 
 /// Does the gap affect what was asked for?
 fn is_relevant(gap: &Doubt, scope: QueryScope<'_>) -> bool {
-    if !gap.concerns(scope.keys) {
+    if !gap.concerns(scope.keys) || scope.is_by_key && gap.is_only_of_totals() {
         return false;
     }
     // The table of missing changes may be unknown.

@@ -9,6 +9,7 @@ use super::*;
 const HOUR_MS: i64 = 3_600_000;
 
 const ASKED: QueryScope<'static> = QueryScope {
+    is_by_key: false,
     metric_table: "gmv_hour",
     table: "orders",
     source: None,

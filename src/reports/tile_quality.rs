@@ -63,6 +63,8 @@ pub enum DoubtKind {
     Clocks,
     /// A measure's definition can be read in two ways.
     Ambiguous,
+    /// A measure may differ from the query that it was made from.
+    Unconfirmed,
 }
 
 fn time<S: Serializer>(at_us: &i64, serializer: S) -> Result<S::Ok, S::Error> {
@@ -178,12 +180,13 @@ impl TileQuality {
     }
 }
 
-fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
+pub fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
     match code {
         DoubtCode::Backfilling | DoubtCode::ZoneRecount => DoubtKind::Building,
         DoubtCode::Expired | DoubtCode::RemovedEarlier => DoubtKind::NotKept,
         DoubtCode::NoExchangeRate => DoubtKind::NoRate,
         DoubtCode::AddedCurrencies => DoubtKind::Currencies,
+        DoubtCode::UnconfirmedMeasure => DoubtKind::Unconfirmed,
         _ => otherwise,
     }
 }

@@ -111,7 +111,7 @@ fn a_view_follows_all_its_tables_through_a_kill_changed_sql_and_a_deleted_seller
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 #[test]
-fn a_bad_row_makes_only_its_seller_not_exact_and_pushed_rows_can_be_awaited() {
+fn a_bad_row_casts_doubt_only_on_its_seller_one_without_a_seller_on_totals_and_pushed_rows_can_be_awaited() {
     let Some((shop, config)) = shop_with_lines() else { return };
     let client = &shop.server.client;
     let of_seller =
@@ -120,6 +120,19 @@ fn a_bad_row_makes_only_its_seller_not_exact_and_pushed_rows_can_be_awaited() {
     eventually("the doubt", LONG, || of_seller(3).quality.to_string().contains("view-uncomputable"));
     assert!((0..10).all(|seller| of_seller(seller).exact == (seller != 3)));
     shop.database.sql("update shop.items set units = 1 where id = 3");
+    agrees(&shop, "2", "true");
+
+    shop.database.sql("update shop.products set shop = null where id = 13");
+    let of_all = || client.query("select sum(total) from sold_day").answer();
+    eventually("the doubt about totals", LONG, || of_all().quality.to_string().contains("view-rows-without-owner"));
+    assert!(!of_all().exact && (0..10).all(|seller| of_seller(seller).exact));
+    let alert = "[[alert]]\nname = 'sells'\ninterval = '1s'\nquery = \"select shop from sold_day \
+                 where window_start >= now() - interval '9 days' group by shop\"\n";
+    shop.edit_and_apply(&format!("{config}{alert}"));
+    eventually("the alert fires for each seller", LONG, || {
+        shop.get("/api/v1/alerts").to_string().contains("\"state\":\"firing\"")
+    });
+    shop.database.sql("update shop.products set shop = 3 where id = 13");
     agrees(&shop, "2", "true");
 
     shop.edit_and_apply(

@@ -254,6 +254,7 @@ impl World {
         let keys: Option<Vec<_>> = question.parts.iter().map(|part| part.key.keys.as_deref()).collect();
         let (keys, days) = (keys.map(|keys| keys.concat()), &question.parts[0].key.days);
         let mut asked = QueryScope {
+            is_by_key: false,
             metric_table: &metric_table.name,
             table: "orders",
             source: Some(shop::SOURCE),

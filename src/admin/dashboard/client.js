@@ -4,7 +4,7 @@
  * Amounts are decimal strings, so that no digit is lost. A change is from `previous` to `compared`, which both end at `until`.
  * @typedef {string | null} Amount
  * @typedef {{kind: "missing" | "building" | "unavailable" | "not_kept" | "no_rate" | "currencies" | "names" | "clocks"
- *   | "ambiguous", from: string | null, to: string | null}} Doubt
+ *   | "ambiguous" | "unconfirmed", from: string | null, to: string | null}} Doubt
  * @typedef {{exact: boolean, as_of: string | null, delayed: boolean, fallback: boolean, doubts: Doubt[]}} Quality
  * @typedef {{name: string, label: string, description: string | null, format: "money" | "number" | "percent",
  *   unit: string | null, digits: number | null, better: "more" | "less" | "neither", explains: boolean, level: boolean,

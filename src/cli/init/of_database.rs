@@ -19,7 +19,7 @@ use super::report_tables::{self, ReportTables, TrialResult};
 use super::schema::ShopSchema;
 use super::shop::ShopProposal;
 use super::text::{self, shell_word};
-use super::unconfirmed::UnconfirmedParts;
+use super::unconfirmed::{UnconfirmedMark, UnconfirmedParts};
 use super::unsure::{self, GuessFlag, UnsureGuess};
 use super::{Draft, Init, collation, names, usage};
 use crate::failure::CommandFailure;
@@ -142,16 +142,18 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let notes = difference.iter().filter(|_| self.init.timezone.is_some()).chain(&inaccuracy);
         let trial = notes.fold(trial, |trial, note| format!("{trial}\nnote: {note}"));
         let difference = difference.filter(|_| self.init.timezone.is_none());
-        unconfirmed.add_differences(difference.map(|it| format!("{it}; --timezone names the shop's zone")));
-        // In a guess, a row without a time is one that was not paid yet.
-        unconfirmed.add_differences(left_out.filter(|_| self.init.sql.is_some()));
-        match self.init.sql {
-            Some(_) => format!("\n{trial}\n"),
-            None => format!(
-                "\nThe revenue, as a query that you can edit and give to --sql:\n\n{}\n{trial}\n",
-                indented(&shape.report.written)
-            ),
+        let difference = difference.map(|it| format!("{it}; --timezone names the shop's zone"));
+        if self.init.sql.is_some() {
+            unconfirmed.add_differences(Vec::from_iter(difference));
+            unconfirmed.add_warnings(left_out);
+            return format!("\n{trial}\n");
         }
+        // In a guess, a row without a time is one that was not paid yet.
+        unconfirmed.add_warnings(difference);
+        format!(
+            "\nThe revenue, as a query that you can edit and give to --sql:\n\n{}\n{trial}\n",
+            indented(&shape.report.written)
+        )
     }
 
     async fn write_proposal(
@@ -177,7 +179,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             Some(shape) => self.shown(name, shape, &mut unconfirmed).await,
             None => String::new(),
         };
-        let warning = unconfirmed.heading();
+        let warning = unconfirmed.mark().and_then(UnconfirmedMark::heading);
         let mut draft = Draft { cluster: self.cluster(name), sections: source, tables, remarks, warning };
         let loaded = self.init.write(&draft)?;
         let readiness = self.readiness(&loaded, &mut draft).await;
@@ -196,12 +198,12 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
     ) -> Outcome {
         let (init, cluster, grants) = (self.init, self.cluster(name), self.database.grants(&tables.granted));
         let access = self.access;
-        let draft_of = |definitions: &ReportDefinitions<'_>, warning| {
+        let draft_of = |definitions: &ReportDefinitions<'_>, mark| {
             let entries: Vec<_> =
                 definitions.tables.iter().map(|table| (&table.read.name, table.name.as_str())).collect();
             let mut remarks = shape.remarks.notes.clone();
             let collation = collation::section(&definitions.collated_columns(), &mut remarks);
-            let sections = [collation, text::source(access, &entries, &grants), definitions.sections(warning)].concat();
+            let sections = [collation, text::source(access, &entries, &grants), definitions.sections(mark)].concat();
             Draft { cluster: cluster.clone(), sections, remarks, ..Draft::default() }
         };
         let check = |definitions: &ReportDefinitions<'_>| {
@@ -211,13 +213,15 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             .map_err(|reason| CommandFailure::new(crate::failure::Exit::InvalidConfig, reason))?;
         let mut differences = shape.remarks.differences_in(&Calendar::new(init.zone()).expect("it was checked"));
         differences.extend(collation::mismatch(&definitions.collated_columns()));
+        let mut roundings = shape.remarks.roundings.clone();
         // A guess is no query that the user has numbers from.
         if init.sql.is_some() {
             unconfirmed.add_differences(std::mem::take(&mut differences));
+            unconfirmed.add_warnings(std::mem::take(&mut roundings));
         }
         let shown = self.shown(name, shape, &mut unconfirmed).await;
-        let mut draft = draft_of(&definitions, unconfirmed.heading());
-        draft.remarks.extend(differences.into_iter().chain(definitions.remarks()));
+        let mut draft = draft_of(&definitions, unconfirmed.mark());
+        draft.remarks.extend(differences.into_iter().chain(roundings).chain(definitions.remarks()));
         let loaded = init.write(&draft)?;
         let readiness = self.readiness(&loaded, &mut draft).await;
         let captured: Vec<_> = definitions

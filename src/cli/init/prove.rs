@@ -10,6 +10,7 @@ use chrono::NaiveDate;
 use clap::Args;
 use holdfast_capture::source_settings::{SourceKind, SourceSettings, captured_tables};
 use holdfast_config::Loaded;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_runtime::clock::{Clock, instant};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -92,11 +93,27 @@ struct MeasuresQuality {
     missing: Vec<StatedReason>,
     #[serde(default)]
     unavailable: Vec<StatedReason>,
+    #[serde(default)]
+    missing_more: u64,
+    #[serde(default)]
+    unavailable_more: u64,
 }
 
 #[derive(Deserialize)]
 struct StatedReason {
+    code: DoubtCode,
     reason: String,
+}
+
+impl MeasuresQuality {
+    /// Why the numbers cannot be compared yet. The proof itself answers the other doubts.
+    fn obstacle(&self) -> Option<&str> {
+        let doubts = Vec::from_iter(self.missing.iter().chain(&self.unavailable));
+        let is_answered = |code| matches!(code, DoubtCode::UnconfirmedMeasure | DoubtCode::ViewRowsWithoutOwner);
+        let has_unlisted = self.missing_more + self.unavailable_more > 0 || !self.exact && doubts.is_empty();
+        let listed = doubts.into_iter().find(|doubt| !is_answered(doubt.code));
+        listed.map(|doubt| doubt.reason.as_str()).or(has_unlisted.then_some("changes are missing"))
+    }
 }
 
 impl ProveArgs {
@@ -250,7 +267,7 @@ impl ProveArgs {
     }
 }
 
-/// Exact, and as of a time after this call began. Only ages are compared, so no clock needs to be right.
+/// Complete, and as of a time after this call began. Only ages are compared, so no clock needs to be right.
 async fn of_holdfast(client: &Client, shape: &ReportShape<'_>, pages: &[CellChoice]) -> Result<Cells, CommandFailure> {
     let (began, mut cells, mut has_told) = (instant(), Cells::new(), false);
     for page in pages {
@@ -263,11 +280,12 @@ async fn of_holdfast(client: &Client, shape: &ReportShape<'_>, pages: &[CellChoi
             let waited = instant() - began;
             let response = client.send(client.post("/api/v1/query").json(&body)).await?;
             let MeasuresAnswer { rows, quality } = response.json().await.map_err(|error| client.unreachable(&error))?;
-            if quality.exact && quality.age_ms.is_some_and(|age_ms| Duration::from_millis(age_ms) < waited) {
+            if quality.obstacle().is_none()
+                && quality.age_ms.is_some_and(|age_ms| Duration::from_millis(age_ms) < waited)
+            {
                 break rows;
             }
-            let reason =
-                quality.missing.iter().chain(&quality.unavailable).next().map(|it| format!("not exact: {}", it.reason));
+            let reason = quality.obstacle().map(|reason| format!("not exact: {reason}"));
             let reason = format!("holdfast's numbers are {}", reason.as_deref().unwrap_or("older than the database's"));
             if instant() >= deadline {
                 return Err(CommandFailure::failed(format!("{reason}. `holdfast status` says more")));

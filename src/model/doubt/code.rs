@@ -100,7 +100,7 @@ codes! {
         "a row was inserted that may count as archived already, and the table is not verified yet",
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
     OldRowAmbiguous "old-row-ambiguous":
-        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached",
+        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed",
         "Give such rows their archived key, time and merchant, run `holdfast verify`, and change them back. \
          Then, or if there are none, run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":
@@ -207,6 +207,9 @@ codes! {
     ViewUncomputable "view-uncomputable":
         "the view cannot be computed over some rows; `holdfast status` says why",
         "Correct those rows, or the view's SQL.";
+    ViewRowsWithoutOwner "view-rows-without-owner":
+        "the view has rows without an owner, which no total over all merchants includes",
+        "Give them an owner in the view's SQL, with `coalesce`, or leave them out with `is not null`. Each merchant's answers are exact.";
 
     // Time zones and clocks.
     ZoneRecount "zone-recount":
@@ -264,6 +267,9 @@ codes! {
     AmbiguousMeasure "ambiguous-measure":
         "a measure's definition can be read in two ways",
         "`holdfast config check` names its line, and what to add.";
+    UnconfirmedMeasure "unconfirmed-measure":
+        "a measure is marked `unconfirmed`: it may differ from the query that it was made from",
+        "Compare them with `holdfast prove`. If the difference that `init` has named cannot affect your rows, remove `unconfirmed` from the measure.";
     SummedMeasure "summed-measure":
         "the query sums values of a measure that does not add up, such as a ratio or a distinct count",
         "Select `measure(…)` from the table of measures itself, grouped as the answer is.";

@@ -84,6 +84,15 @@ impl Doubt {
         Self { key_hashes: (keys.len() <= MOST_KEYS).then(|| keys.map(key_hash).collect()), ..self }
     }
 
+    /// The same, if it affects no partition key by itself, but only what is read of all.
+    pub fn only_of_totals(self) -> Self {
+        Self { key_hashes: Some(Vec::new()), ..self }
+    }
+
+    pub fn is_only_of_totals(&self) -> bool {
+        self.key_hashes.as_ref().is_some_and(Vec::is_empty)
+    }
+
     /// May it affect these partition keys? `None`: any.
     pub fn concerns(&self, keys: Option<&[Key]>) -> bool {
         let (Some(hashes), Some(keys)) = (&self.key_hashes, keys) else { return true };

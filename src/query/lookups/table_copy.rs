@@ -112,8 +112,16 @@ impl TableCopy {
     pub fn quality(&self, catalog: &Catalog, now_ms: i64) -> Quality {
         let (metric_table, table) = (&*self.of.table.name, &*self.of.table.metric.table.name);
         let source = catalog.only_source(table);
-        let scope =
-            QueryScope { metric_table, table, source, keys: None, from_ms: i64::MIN, to_ms: i64::MAX, beside_ms: 0 };
+        let scope = QueryScope {
+            metric_table,
+            table,
+            source,
+            keys: None,
+            is_by_key: false,
+            from_ms: i64::MIN,
+            to_ms: i64::MAX,
+            beside_ms: 0,
+        };
         let mut quality = Quality::of(&self.evidence(), scope, Modes::default(), now_ms);
         let mut records = self.partitions.iter().filter_map(|copy| copy.record.as_ref());
         if catalog.table(table).is_some_and(|table| records.any(|record| record.has_other_rows_than(table))) {

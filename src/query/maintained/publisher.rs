@@ -166,7 +166,7 @@ fn quality(state: &PublishedState<'_>, shared: &Option<SharedInputs>, partition:
     let mut doubts = shared.as_ref().map(|shared| shared.doubts.clone()).unwrap_or_default();
     let owned = view.inputs.iter().zip(&news.doubts).filter(|(input, _)| input.has_owner());
     owned.flat_map(|(_, doubts)| doubts).for_each(|doubt| add_doubt(&mut doubts, view, doubt.clone()));
-    doubts.extend(state.left_out.doubt(&view.table.name, partition, state.news.len() as u16));
+    doubts.extend(state.left_out.doubts(&view.table.name, partition, state.news.len() as u16));
     // A new owner has days that its predecessor had removed.
     let ignored: Option<Day> = Some(state.owed.first_day(partition)).filter(|first| *first > news.view_first_day);
     let hours = ignored.map(|first| (0, view.planned_with.calendar().day_start(first).div_euclid(1_000)));

@@ -47,7 +47,14 @@ impl LeftOutRows {
         self.tainted.values().chain([&self.tainted_of_all]).map(|sum| sum.unsigned_abs()).sum()
     }
 
-    pub fn doubt(&self, view: &str, partition: PartitionId, partitions: u16) -> Option<Doubt> {
+    pub fn doubts(&self, view: &str, partition: PartitionId, partitions: u16) -> impl Iterator<Item = Doubt> + use<> {
+        // Each partition says it, so that it comes with the very batch in which a row loses its owner.
+        let of_totals =
+            (self.without_owner != 0).then(|| Doubt::new(DoubtCode::ViewRowsWithoutOwner, view).only_of_totals());
+        self.uncomputable(view, partition, partitions).into_iter().chain(of_totals)
+    }
+
+    fn uncomputable(&self, view: &str, partition: PartitionId, partitions: u16) -> Option<Doubt> {
         let doubt = || Doubt::new(DoubtCode::ViewUncomputable, view);
         if self.tainted_of_all != 0 {
             return Some(doubt());

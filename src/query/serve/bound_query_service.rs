@@ -81,6 +81,8 @@ pub struct BoundQuery {
     /// Whoever runs a query over a metric view sets them.
     pub lookups: Option<ViewLookups>,
     pub deadline: Instant,
+    /// As in `QueryScope`.
+    pub is_by_key: bool,
 }
 
 impl BoundQuery {
@@ -104,7 +106,7 @@ impl BoundQuery {
     }
 
     pub fn of(prepared: Arc<PreparedQuery>, CallerView { bound, cut, now_us, own_calendar, days }: CallerView) -> Self {
-        Self { prepared, bound, cut, now_us, own_calendar, days, lookups: None, deadline: instant() }
+        Self { prepared, bound, cut, now_us, own_calendar, days, lookups: None, is_by_key: false, deadline: instant() }
     }
 
     pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
@@ -152,6 +154,7 @@ impl BoundQuery {
             table: &table.metric.table.name,
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
+            is_by_key: self.is_by_key,
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
             to_ms: end_us.saturating_add(999).div_euclid(1_000),
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.checks.harness import FailureError, Server
+from tests.checks.harness import FailureError, Server, document
 from tests.checks.sources.database import Database
 from tests.checks.sources.dialect import AnyDatabase
 from tests.checks.sources.postgres import PASSWORD, Postgres
@@ -213,9 +213,37 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
             [binary, "init", shop.url, "--sql", file, "--output", "-"], capture_output=True, text=True, check=True
         )
         is_said = (warning or "unsure:") in done.stderr
-        is_shown = "may differ from the database's" in done.stdout
+        is_shown = "may differ from the database's" in done.stdout or "unconfirmed = true" in done.stdout
         if not is_said == is_shown == bool(warning):
             raise FailureError(f"with {condition}, the warning should be {warning}: {done.stderr}{done.stdout}")
+
+
+def check_doubts(shop: Marketplace, binary: str, file: Path) -> None:
+    """What may differ from the query is not exact, and can still be proved."""
+
+    def await_doubts(holdfast: Server, chosen: str, wanted: list[str]) -> None:
+        def trouble() -> str | None:
+            status, content = holdfast.exchange("GET", f"/api/v1/dashboards/overview?span=30d{chosen}")
+            tiles = document(content).get("tiles", [])
+            kinds = [[doubt["kind"] for doubt in tile["quality"]["doubts"]] for tile in tiles if "quality" in tile]
+            return None if kinds and all(found == wanted for found in kinds) else f"{status} {kinds}"
+
+        holdfast.wait(f"the doubts {wanted} with '{chosen}'", trouble)
+
+    shop.database.sql("insert into payouts values (1, '2026-11-02', 5)")
+    seller = "case when amount <> 777 then seller_id end as seller_id"
+    file.write_text(f"select {seller}, paid_on, sum(amount) from payouts where paid_on is not null group by 1, 2")
+    with shop.running(binary, "--sql", file) as (holdfast, _):
+        await_doubts(holdfast, "", [])
+        shop.database.sql("insert into payouts values (1, '2026-11-03', 777)")
+        await_doubts(holdfast, "", ["missing"])
+        await_doubts(holdfast, "&key=1", [])
+        if "777" not in prove(holdfast, file, 0):
+            raise FailureError("prove does not list the sale without a seller")
+    file.write_text("select seller_id, paid_on, sum(amount) from payouts where sign(amount) = 1 group by 1, 2")
+    with shop.running(binary, "--sql", file) as (holdfast, _):
+        prove(holdfast, file, 0)
+        await_doubts(holdfast, "&key=1", ["unconfirmed"])
 
 
 def check_zone(shop: Marketplace, binary: str, file: Path) -> None:
@@ -268,6 +296,7 @@ def main() -> None:
                 check_report(shop, options.binary, report, file)
             check_guess(shop, options.binary, file)
             check_warnings(shop, options.binary, file)
+            check_doubts(shop, options.binary, file)
             check_zone(shop, options.binary, file)
     print("all reports equal the database")
 

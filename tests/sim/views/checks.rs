@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast::model::commit::{Commit, ShownCommits};
+use holdfast::model::doubt::{Doubt, DoubtCode};
 use holdfast::model::id::{Key, PartitionId, Tip};
 use holdfast::model::maintained_view::MaintainedView;
 use holdfast::tiers::archive::ArchivedRows;
@@ -24,7 +25,9 @@ pub struct ViewAnswer {
     rows: SellersRows,
     /// Of the partition, and not deleted.
     exact_sellers: Vec<i64>,
+    /// But for rows without a seller.
     pub is_exact: bool,
+    tells_of_rows_without_seller: bool,
     pub as_of_ms: i64,
     pub commit: Option<Commit>,
 }
@@ -42,8 +45,10 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
         rows.add(&cluster.tiers.archived(partition, view, name).ok()?, true);
     }
     waiting.iter().for_each(|waiting| rows.add(&waiting.decode(table).unwrap(), true));
+    let is_of_totals = |doubt: &Doubt| doubt.code == DoubtCode::ViewRowsWithoutOwner;
     let is_exact_for = |keys: Option<&[Key]>| {
-        let mut doubts = record.missing.iter().filter(|doubt| doubt.table.is_empty() || *doubt.table == *view);
+        let doubts = record.missing.iter().filter(|doubt| doubt.table.is_empty() || *doubt.table == *view);
+        let mut doubts = doubts.filter(|doubt| keys.is_some() || !is_of_totals(doubt));
         record.missing_more == 0 && record.unavailable.is_empty() && !doubts.any(|doubt| doubt.concerns(keys))
     };
     let is_here = |key: &Key| key.partition(PARTITIONS) == partition && !cluster.deleted_keys.contains(key);
@@ -52,6 +57,7 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
         rows,
         exact_sellers: (1..=SELLERS).filter(is_shown).collect(),
         is_exact: is_exact_for(None),
+        tells_of_rows_without_seller: record.missing.iter().any(is_of_totals),
         as_of_ms: record.table_as_of_ms(view),
         commit: ShownCommits::of_table(&record, "db", view).filter(|it| it.whole_from.is_some()).map(|it| it.reached),
     })
@@ -150,8 +156,10 @@ fn compare(
     let Some(inputs) = inputs(market, changes, is_read) else { return Ok(()) };
     for poison in ["0", "9"] {
         let expected = plain::query(&view.view, &view.planned_with, &inputs, poison);
+        let is_untold = !shown.tells_of_rows_without_seller && expected.has_rows_without_seller;
+        ensure(!(shown.is_exact && is_untold), rule, || format!("it lacks rows without a seller: {}", view.view.sql))?;
         for seller in shown.exact_sellers.iter().copied() {
-            let (found, expected) = (shown.rows.of(seller), expected.of(seller));
+            let (found, expected) = (shown.rows.of(seller), expected.rows.of(seller));
             ensure(found == expected, rule, || {
                 format!("seller {seller} has {found:?}, not {expected:?}, of {}", view.view.sql)
             })?;

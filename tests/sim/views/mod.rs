@@ -15,7 +15,7 @@ mod run;
 mod task;
 
 use holdfast::model::commit::ShownCommits;
-use holdfast::model::id::PartitionId;
+use holdfast::model::id::{Key, PartitionId};
 
 use self::generator::SqlGenerator;
 use self::market::{Market, SELLERS, VIEW};
@@ -58,7 +58,21 @@ fn v2_to_v10_a_generated_view_equals_its_plain_query_whatever_fails() {
 }
 
 #[test]
-fn v2_to_v10_every_planted_bug_is_noticed() {
+fn v9_a_deleted_sellers_rows_are_not_published_again_from_a_table_without_an_owner_unless_the_bug_is_planted() {
+    let broken_rule = |bug| {
+        let mut run = ViewRun::new(0, bug);
+        // Deleting the seller takes no row from this input.
+        run.use_sql("select buyer as seller, paid_at as sold_at, id as k, paid as amount from orders");
+        run.converge().unwrap();
+        (1..SELLERS).for_each(|seller| run.cluster.delete_key(Key::int(seller)));
+        run.change_unchecked(20);
+        run.converge().err().map(|violation| violation.rule)
+    };
+    assert_eq!([None, Some(ViewBug::DeletedKeysOwed)].map(broken_rule), [None, Some("deleted")]);
+}
+
+#[test]
+fn v2_to_v10_every_other_planted_bug_is_noticed() {
     for (bug, rules) in [
         (ViewBug::RowsUnlisted, &["exact"][..]),
         (ViewBug::IndexForgets, &["exact"]),
@@ -67,7 +81,6 @@ fn v2_to_v10_every_planted_bug_is_noticed() {
         (ViewBug::DoubtsDropped, &["as of"]),
         (ViewBug::LaterRowsKept, &["exact", "consistent"]),
         (ViewBug::CheckpointOfTwoMoments, &["exact"]),
-        (ViewBug::DeletedKeysOwed, &["deleted"]),
         (ViewBug::AsOfIsNow, &["as of"]),
     ] {
         // Some need a race, which few seeds have.
@@ -170,11 +183,11 @@ fn mixes_sellers(sql: &str, market: &Market) -> bool {
     let catalog = market::catalog(sql, false).unwrap();
     let view = catalog.view(VIEW).unwrap();
     let all = checks::inputs(market, &task::witness(market, |_, _, _| true), |_| true).unwrap();
-    let of_all = plain::query(view, &catalog, &all, "0");
+    let of_all = plain::query(view, &catalog, &all, "0").rows;
     (1..=SELLERS).any(|seller| {
         let mut own = all.clone();
         own.values_mut().for_each(|rows| rows.retain(|row| row.get("seller").is_none_or(|owner| *owner == seller)));
-        plain::query(view, &catalog, &own, "0").of(seller) != of_all.of(seller)
+        plain::query(view, &catalog, &own, "0").rows.of(seller) != of_all.of(seller)
     })
 }
 

@@ -24,6 +24,11 @@ use super::market::{self, Row};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SellersRows(BTreeMap<(i64, String), i64>);
 
+pub struct PlainAnswer {
+    pub rows: SellersRows,
+    pub has_rows_without_seller: bool,
+}
+
 impl SellersRows {
     /// Rows without a seller are left out.
     pub fn add(&mut self, rows: &RecordBatch, are_weighted: bool) {
@@ -67,12 +72,12 @@ impl TableReader for InputReader<'_> {
 }
 
 /// `catalog`: the view is a plain one there. `poison`: the number that a note has instead of being none.
-pub fn query(view: &View, catalog: &Catalog, inputs: &Inputs<'_>, poison: &str) -> SellersRows {
+pub fn query(view: &View, catalog: &Catalog, inputs: &Inputs<'_>, poison: &str) -> PlainAnswer {
     let plan = view_plan(view, catalog).unwrap();
     let context = EvaluationContext::new(&plan.params, 0, catalog.calendar());
     let limits = RunLimits { budget: &WorkBudget::new(1 << 30), threads: 1, rows: 1_000_000 };
     let (rows, _) = run(&plan, &mut InputReader { inputs, poison }, [&context; 2], limits).unwrap();
     let mut found = SellersRows::default();
     found.add(&rows, false);
-    found
+    PlainAnswer { rows: found, has_rows_without_seller: rows.column(0).null_count() > 0 }
 }

@@ -189,7 +189,11 @@ impl ViewRun {
     fn change_sql(&mut self) {
         let has_one_source = self.has_one_source;
         let sql = SqlGenerator { random: &mut self.random, has_one_source, may_mix_sellers: false }.view();
-        self.cluster.catalog = market::catalog(&sql, true).unwrap_or_else(|refusal| panic!("{sql}: {refusal}"));
+        self.use_sql(&sql);
+    }
+
+    pub fn use_sql(&mut self, sql: &str) {
+        self.cluster.catalog = market::catalog(sql, true).unwrap_or_else(|refusal| panic!("{sql}: {refusal}"));
         shop::partitions().for_each(|partition| self.cluster.restart(partition));
         self.checkpoints.clear();
         self.zombie = Some(self.replace_task());

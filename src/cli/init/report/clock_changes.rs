@@ -9,11 +9,15 @@ use chrono::NaiveDate;
 use holdfast_model::block::Day;
 use holdfast_model::window::Calendar;
 use holdfast_model::zone_rules::DAY_US;
-use sqlparser::ast::{BinaryOperator, DataType, DateTimeField, Expr};
+use sqlparser::ast::{
+    BinaryOperator, DataType, DateTimeField, DuplicateTreatment, Expr, FunctionArguments, NamedWindowExpr, Query,
+    SetExpr, SetOperator, SetQuantifier, WindowSpec, WindowType,
+};
 
-use super::kinds::{ReportScope, ValueKind};
+use super::grouping::ReportGrouping;
+use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared};
-use super::syntax::{any_part, as_column, is_constant, is_interval};
+use super::syntax::{any_part, as_call, as_column, as_text, is_constant, is_interval, selected_value, selects};
 use super::times::constant_dates;
 
 /// From 2000 to 2037.
@@ -34,10 +38,34 @@ pub struct ClockDependence {
 impl ClockDependence {
     pub(super) fn visit(&mut self, expr: &Expr, scope: &ReportScope<'_>) {
         self.by_the_hour.extend(read_by_the_hour(expr, scope).map(Expr::to_string));
+        self.add_told_apart(told_apart_by(expr), scope);
         self.constant_dates.extend(constant_dates(expr, scope));
         if (as_column(expr).is_some() || matches!(expr, Expr::AtTimeZone { .. })) && is_local(expr, scope) {
             self.local_time.get_or_insert_with(|| expr.to_string());
         }
+    }
+
+    pub(super) fn visit_query(&mut self, query: &Query, scope: &ReportScope<'_>) {
+        for select in selects(&query.body) {
+            let is_distinct = select.distinct.is_some() || drops_duplicates(&query.body);
+            let selected = select.projection.iter().filter(|_| is_distinct).map(selected_value);
+            match selected.collect::<Option<Vec<_>>>() {
+                Some(values) => self.add_told_apart(values, scope),
+                None => self.by_the_hour.extend(local_columns(scope)),
+            }
+            self.add_told_apart(ReportGrouping::new(select, scope).keys().to_vec(), scope);
+            let windows = select.named_window.iter().filter_map(|named| match &named.1 {
+                NamedWindowExpr::WindowSpec(window) => Some(window),
+                NamedWindowExpr::NamedWindow(_) => None,
+            });
+            self.add_told_apart(windows.flat_map(keys_of).collect(), scope);
+        }
+    }
+
+    /// A time in the skipped hour equals the one an hour later here, and comes after those in between.
+    fn add_told_apart(&mut self, values: Vec<&Expr>, scope: &ReportScope<'_>) {
+        let times = values.into_iter().filter(|it| is_local(it, scope) && !is_whole_days(it, scope, MOST_ALIASES));
+        self.by_the_hour.extend(times.map(Expr::to_string));
     }
 
     pub fn differences_in(&self, calendar: &Calendar) -> Vec<String> {
@@ -62,6 +90,50 @@ impl ClockDependence {
 
 fn is_local(time: &Expr, scope: &ReportScope<'_>) -> bool {
     scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true) && !is_constant(time)
+}
+
+/// Of all tables, since a `*` may stand for any.
+fn local_columns(scope: &ReportScope<'_>) -> Vec<String> {
+    let all = scope.tables.iter().flat_map(|table| &table.survey.columns);
+    all.filter(|it| ValueKind::of_column(it) == Some(ValueKind::Timestamp) && !it.has_zone)
+        .map(|it| it.name.clone())
+        .collect()
+}
+
+/// `aliases`: so many more may be followed.
+fn is_whole_days(time: &Expr, scope: &ReportScope<'_>, aliases: usize) -> bool {
+    let unit = arguments_of(time, &["date_trunc"]).first().and_then(|unit| as_text(unit)).map(str::to_lowercase);
+    let meant = scope.aliased(time, aliases);
+    unit.is_some_and(|unit| ["day", "week", "month", "quarter", "year"].contains(&unit.as_str()))
+        || !meant.is_empty() && meant.into_iter().all(|value| is_whole_days(value, scope, aliases - 1))
+}
+
+fn drops_duplicates(body: &SetExpr) -> bool {
+    match body {
+        SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: SetQuantifier::All, left, right } => {
+            drops_duplicates(left) || drops_duplicates(right)
+        }
+        SetExpr::SetOperation { .. } => true,
+        _ => false,
+    }
+}
+
+fn keys_of(window: &WindowSpec) -> Vec<&Expr> {
+    window.partition_by.iter().chain(window.order_by.iter().map(|order| &order.expr)).collect()
+}
+
+/// The values by which it orders or groups rows, or counts them once.
+fn told_apart_by(expr: &Expr) -> Vec<&Expr> {
+    let Expr::Function(function) = expr else { return Vec::new() };
+    let mut values = match &function.over {
+        Some(WindowType::WindowSpec(window)) => keys_of(window),
+        _ => Vec::new(),
+    };
+    if matches!(&function.args, FunctionArguments::List(list) if list.duplicate_treatment == Some(DuplicateTreatment::Distinct))
+    {
+        values.extend(as_call(expr).into_iter().flat_map(|call| call.arguments));
+    }
+    values
 }
 
 /// Has it a span in units shorter than a day?

@@ -23,6 +23,7 @@ use crate::init::dashboard::{Wording, label, merchant_wording, overview};
 use crate::init::names::{plain_name, sql_name, unique};
 use crate::init::survey::SurveyedColumn;
 use crate::init::text::{comment, list, setting, string};
+use crate::init::unconfirmed::UnconfirmedMark;
 
 /// The owner of all rows in a shop without sellers.
 const ONE_SHOP: &str = "shop";
@@ -261,15 +262,15 @@ impl<'a> ReportDefinitions<'a> {
     }
 
     /// All after the `[[source]]`.
-    pub fn sections(&self, warning: Option<Wording>) -> String {
+    pub fn sections(&self, mark: Option<UnconfirmedMark>) -> String {
         let tables: String = self.tables.iter().map(|table| self.table_section(table)).collect();
         [
             tables,
             self.view.clone().unwrap_or_default(),
             self.metric(),
             self.money(),
-            self.measures(),
-            self.dashboard(warning),
+            self.measures(mark == Some(UnconfirmedMark::Measures)),
+            self.dashboard(mark.and_then(UnconfirmedMark::heading)),
         ]
         .concat()
     }
@@ -333,7 +334,7 @@ impl<'a> ReportDefinitions<'a> {
         format!("\n[money]\n{column}amounts = {}\n", list(&self.rows.amounts))
     }
 
-    fn measures(&self) -> String {
+    fn measures(&self, are_unconfirmed: bool) -> String {
         let name_of =
             |aggregate: &KeptAggregate| format!("{}.{}", sql_name(&self.name), self.aggregate_name(aggregate));
         let mut text = String::new();
@@ -342,6 +343,8 @@ impl<'a> ReportDefinitions<'a> {
             text += &format!("\n[measure.{name}]\nvalue = {}\n", string(&value.formula.text(&name_of)));
             text.extend((name == "revenue").then(|| label(("Revenue", "销售额"))));
             text.extend((is_money && self.shape.currency.value.is_none()).then_some("format = \"money\"\n"));
+            let why = "It may differ from the query; see `holdfast prove`.";
+            text.extend(are_unconfirmed.then(|| setting("unconfirmed", "true".into(), why)));
         }
         text
     }

@@ -52,6 +52,7 @@ impl VisitorMut for Rewriter<'_> {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<String> {
         self.remarks.differences.extend(padding::union_remarks(query, self.scope));
+        self.remarks.clocks.visit_query(query, self.scope);
         let mut withs = query.with.iter().flat_map(|with| &with.cte_tables);
         withs.try_for_each(|with| check_column_list(&with.alias, Some(&with.query)))
     }
@@ -133,6 +134,7 @@ impl Rewriter<'_> {
         let types = SourceTypes { scope: self.scope, server: self.server };
         types.refusal(expr).map_or(Ok(()), Err)?;
         self.remarks.differences.extend(types.remark(expr));
+        self.remarks.roundings.extend(types.rounding(expr));
         let quotients = RoundedQuotients { scope: self.scope, server: self.server, rounded: self.rounded.as_ref() };
         self.remarks.differences.extend(quotients.remark(expr));
         // An argument is visited right after its call.
@@ -280,7 +282,7 @@ impl Rewriter<'_> {
                     Some(ValueKind::Decimal) => return Some(Expr::Nested(Box::new(bare(expr).clone()))),
                     Some(ValueKind::Int | ValueKind::BigInt) => decimal(0),
                     _ => {
-                        self.remarks.differences.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
+                        self.remarks.roundings.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
                         decimal(ANY_SCALE)
                     }
                 }

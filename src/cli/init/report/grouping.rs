@@ -48,6 +48,10 @@ impl<'a> ReportGrouping<'a> {
         }
     }
 
+    pub fn keys(&self) -> &[&'a Expr] {
+        &self.keys
+    }
+
     fn is_key(&self, expr: &Expr) -> bool {
         self.keys.iter().any(|key| is_same(key, expr))
     }

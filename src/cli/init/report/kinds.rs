@@ -52,7 +52,7 @@ impl ValueKind {
         matches!(self, Self::Date | Self::Timestamp)
     }
 
-    fn of_column(column: &SurveyedColumn) -> Option<Self> {
+    pub fn of_column(column: &SurveyedColumn) -> Option<Self> {
         Some(match column.kind.as_ref().ok()? {
             ColumnType::Int if column.is_bigint => Self::BigInt,
             ColumnType::Int => Self::Int,

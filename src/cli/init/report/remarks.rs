@@ -10,6 +10,8 @@ use super::clock_changes::ClockDependence;
 pub struct ReportRemarks {
     /// The figures equal the database's all the same.
     pub notes: Vec<String>,
+    /// Only the last digits of a figure may differ.
+    pub roundings: Vec<String>,
     pub differences: Vec<String>,
     pub clocks: ClockDependence,
 }

@@ -389,7 +389,7 @@ impl<'a> ReportShape<'a> {
         self.remarks.notes.extend(null_remarks);
         if let Some(values) = columns.iter().map(value).collect::<Option<_>>().filter(|_| can_ungroup) {
             (self.form, self.values) = (RowsForm::Ungrouped, values);
-            self.remarks.differences.extend(self.unrounded());
+            self.remarks.roundings.extend(self.unrounded());
             self.remarks.differences.extend(self.regrouped());
             return Ok(());
         }

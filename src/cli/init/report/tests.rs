@@ -70,12 +70,9 @@ fn defined_in(zone: &str, server: SourceKind, sql: &str) -> String {
             let file = ConfigFile { file: "a.toml".into(), text: definitions.sections(None) };
             Loaded::new(Layers::new(Some(file), [])).map(drop).map_err(|error| error.to_string())
         };
-        let differences: String = shape
-            .remarks
-            .differences_in(&Calendar::new(zone).unwrap())
-            .iter()
-            .map(|it| format!("unsure: {it}\n"))
-            .collect();
+        let differences = shape.remarks.differences_in(&Calendar::new(zone).unwrap());
+        let roundings = shape.remarks.roundings.iter().map(|it| format!("unsure: {it} (last digits)\n"));
+        let differences: String = differences.iter().map(|it| format!("unsure: {it}\n")).chain(roundings).collect();
         let sections = ReportDefinitions::new(&shape, check)?.sections(None);
         Ok::<_, String>(format!("{sections}{differences}{}", shape.remarks.notes.join("\n")))
     };
@@ -254,7 +251,11 @@ fn a_varchar_loses_its_trailing_spaces_beside_a_padded_text_or_is_named() {
 fn a_comparison_that_postgresql_does_not_make_by_bytes_is_named() {
     assert_has(&sales_where("email = 'a'"), &["'email' is a citext"]);
     assert_has(&sales_where("span = '10:00'"), &["as the text that the database prints"]);
-    assert_has(&sales_where("weight > 2"), &["'weight' is a float"]);
+    assert_has(&sales_where("weight * 2 > 2"), &["unsure: weight * 2 > 2 compares a float with 6 digits"]);
+    assert_has(
+        "select seller_id, paid_at::date, sum(weight) from orders group by 1, 2",
+        &["(last digits)", "!compares"],
+    );
     assert_has(&sales_where("extract(epoch from paid_at) > 2"), &["gives whole seconds"]);
     assert_has(&sales_where("note < 'm'"), &["orders note by its bytes"]);
     let same = "stage = any('{new, paid}') and cutoff between '09:00:00' and '17:00:00' and note = 'm' and paid_at > '2026-01-01' \
@@ -452,6 +453,40 @@ fn a_condition_that_a_change_of_clocks_can_alter_is_named_only_in_such_a_zone() 
     let usual = "paid_at between '2026-03-01' and '2026-03-31 23:59:59'";
     assert!(!of("Europe/Berlin", usual).contains("unsure:"));
     assert!(of("America/Nuuk", usual).contains("counts on the next day"));
+}
+
+#[test]
+fn times_without_a_zone_that_are_ordered_or_told_apart_are_named_unless_they_are_whole_days() {
+    let is_named = |rows: &str| {
+        let sql = format!("select seller_id, date(paid_at), sum(total) from ({rows}) o group by 1, 2");
+        let text = defined(&sql);
+        assert!(text.contains("[measure.revenue]"), "{text}");
+        text.contains("skipped hour")
+    };
+    let all = "select seller_id, paid_at, total from orders";
+    let numbered =
+        |window: &str| format!("select seller_id, paid_at, total * rank() over ({window}) as total from orders");
+    for rows in [
+        all.replace("select", "select distinct"),
+        format!("{all} union {all}"),
+        "select seller_id, paid_at, max(total) as total from orders group by 1, 2".to_owned(),
+        numbered("partition by seller_id order by paid_at"),
+        numbered("partition by seller_id, paid_at order by id"),
+    ] {
+        assert!(is_named(&rows), "{rows}");
+    }
+    for rows in [
+        format!("{all} union all {all}"),
+        numbered("partition by seller_id order by seen_at"),
+        numbered("partition by seller_id, date_trunc('day', paid_at) order by id"),
+    ] {
+        assert!(!is_named(&rows), "{rows}");
+    }
+    let counted = |value: &str| {
+        format!("select seller_id, date(paid_at), sum(total), count(distinct {value}) from orders group by 1, 2")
+    };
+    assert_has(&counted("date_trunc('hour', paid_at)"), &["skipped hour"]);
+    assert_has(&counted("id"), &["!skipped hour"]);
 }
 
 #[test]

@@ -76,7 +76,13 @@ class Shop(contextlib.ExitStack):
     def __init__(self, binary: str, db: Postgres, patience: float) -> None:
         super().__init__()
         self.db, self.holdfast = db, Server(binary, db.folder / "holdfast", patience=patience)
-        self.columns: Json = {"id": "int", "shop": "int", "status": "text", "amount": "decimal(12,2)", "at": "timestamp"}
+        self.columns: Json = {
+            "id": "int",
+            "shop": "int",
+            "status": "text",
+            "amount": "decimal(12,2)",
+            "at": "timestamp",
+        }
         self.capture: Json = {
             "verify_every": "0s",
             "flush": "100ms",

@@ -27,7 +27,8 @@ pub struct ViewAnswer {
     exact_sellers: Vec<i64>,
     /// But for rows without a seller.
     pub is_exact: bool,
-    tells_of_rows_without_seller: bool,
+    /// `None`: a seller is deleted. A left join then makes other such rows than the plain query has.
+    tells_of_rows_without_seller: Option<bool>,
     pub as_of_ms: i64,
     pub commit: Option<Commit>,
 }
@@ -57,7 +58,7 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
         rows,
         exact_sellers: (1..=SELLERS).filter(is_shown).collect(),
         is_exact: is_exact_for(None),
-        tells_of_rows_without_seller: record.missing.iter().any(is_of_totals),
+        tells_of_rows_without_seller: cluster.deleted_keys.is_empty().then(|| record.missing.iter().any(is_of_totals)),
         as_of_ms: record.table_as_of_ms(view),
         commit: ShownCommits::of_table(&record, "db", view).filter(|it| it.whole_from.is_some()).map(|it| it.reached),
     })
@@ -156,7 +157,7 @@ fn compare(
     let Some(inputs) = inputs(market, changes, is_read) else { return Ok(()) };
     for poison in ["0", "9"] {
         let expected = plain::query(&view.view, &view.planned_with, &inputs, poison);
-        let is_untold = !shown.tells_of_rows_without_seller && expected.has_rows_without_seller;
+        let is_untold = shown.tells_of_rows_without_seller == Some(false) && expected.has_rows_without_seller;
         ensure(!(shown.is_exact && is_untold), rule, || format!("it lacks rows without a seller: {}", view.view.sql))?;
         for seller in shown.exact_sellers.iter().copied() {
             let (found, expected) = (shown.rows.of(seller), expected.rows.of(seller));

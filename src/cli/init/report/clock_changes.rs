@@ -10,14 +10,16 @@ use holdfast_model::block::Day;
 use holdfast_model::window::Calendar;
 use holdfast_model::zone_rules::DAY_US;
 use sqlparser::ast::{
-    BinaryOperator, DataType, DateTimeField, DuplicateTreatment, Expr, FunctionArguments, NamedWindowExpr, Query,
-    SetExpr, SetOperator, SetQuantifier, WindowSpec, WindowType,
+    BinaryOperator, DataType, DateTimeField, DuplicateTreatment, Expr, FunctionArguments, JoinConstraint,
+    NamedWindowExpr, Query, SetExpr, SetOperator, SetQuantifier, WindowSpec, WindowType,
 };
 
 use super::grouping::ReportGrouping;
 use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared};
-use super::syntax::{any_part, as_call, as_column, as_text, is_constant, is_interval, selected_value, selects};
+use super::syntax::{
+    any_part, as_call, as_column, as_text, bare, is_constant, is_interval, join_constraint, selected_value, selects,
+};
 use super::times::constant_dates;
 
 /// From 2000 to 2037.
@@ -54,6 +56,16 @@ impl ClockDependence {
                 None => self.by_the_hour.extend(local_columns(scope)),
             }
             self.add_told_apart(ReportGrouping::new(select, scope).keys().to_vec(), scope);
+            for join in select.from.iter().flat_map(|from| &from.joins) {
+                match join_constraint(join) {
+                    Some(JoinConstraint::Natural) => self.by_the_hour.extend(local_columns(scope)),
+                    Some(JoinConstraint::Using(names)) => {
+                        let names = names.iter().filter_map(|name| name.0.last()?.as_ident().cloned());
+                        self.add_told_apart(Vec::from_iter(names.map(Expr::Identifier)).iter().collect(), scope);
+                    }
+                    _ => {}
+                }
+            }
             let windows = select.named_window.iter().filter_map(|named| match &named.1 {
                 NamedWindowExpr::WindowSpec(window) => Some(window),
                 NamedWindowExpr::NamedWindow(_) => None,
@@ -92,7 +104,7 @@ fn is_local(time: &Expr, scope: &ReportScope<'_>) -> bool {
     scope.kind(time) == Some(ValueKind::Timestamp) && scope.has_zone(time) != Some(true) && !is_constant(time)
 }
 
-/// Of all tables, since a `*` may stand for any.
+/// Of all tables, since a `*` or a natural join may mean any.
 fn local_columns(scope: &ReportScope<'_>) -> Vec<String> {
     let all = scope.tables.iter().flat_map(|table| &table.survey.columns);
     all.filter(|it| ValueKind::of_column(it) == Some(ValueKind::Timestamp) && !it.has_zone)
@@ -122,9 +134,19 @@ fn keys_of(window: &WindowSpec) -> Vec<&Expr> {
     window.partition_by.iter().chain(window.order_by.iter().map(|order| &order.expr)).collect()
 }
 
-/// The values by which it orders or groups rows, or counts them once.
+/// The values by which it orders, groups or matches rows, or counts them once.
 fn told_apart_by(expr: &Expr) -> Vec<&Expr> {
-    let Expr::Function(function) = expr else { return Vec::new() };
+    let function = match expr {
+        Expr::Function(function) => function,
+        Expr::InSubquery { expr: value, .. } => return vec![value],
+        Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. }
+            if matches!(bare(right), Expr::Subquery(_)) =>
+        {
+            return vec![left];
+        }
+        Expr::Tuple(values) => return values.iter().collect(),
+        _ => return Vec::new(),
+    };
     let mut values = match &function.over {
         Some(WindowType::WindowSpec(window)) => keys_of(window),
         _ => Vec::new(),

@@ -11,8 +11,8 @@ use holdfast_model::schema::MAX_COLUMN_PRECISION;
 use holdfast_model::window::Calendar;
 use holdfast_query::mysql::{ConnectionFacts, translated};
 use sqlparser::ast::{
-    Array, BinaryOperator, DataType, Distinct, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, JoinOperator,
-    ObjectName, Query, Select, SelectItem, TableAlias, TableFactor, Value, VisitMut, VisitorMut,
+    Array, BinaryOperator, DataType, Distinct, ExactNumberInfo, Expr, Ident, Interval, JoinConstraint, ObjectName,
+    Query, Select, SelectItem, TableAlias, TableFactor, Value, VisitMut, VisitorMut,
 };
 
 use super::formula::has_aggregate;
@@ -21,7 +21,8 @@ use super::quotients::{RoundedQuotients, coarsely_rounded};
 use super::remarks::ReportRemarks;
 use super::source_types::SourceTypes;
 use super::syntax::{
-    as_call, as_column, as_text, bare, binary, call, cast, in_lines, number, selected_value, selects, text,
+    as_call, as_column, as_text, bare, binary, call, cast, in_lines, join_constraint, number, selected_value, selects,
+    text,
 };
 use super::{OwnNames, Report, json, padding, times, unchecked};
 
@@ -89,13 +90,7 @@ impl VisitorMut for Rewriter<'_> {
                 *item = SelectItem::ExprWithAlias { alias: alias.clone(), expr: expr.clone() };
             }
         }
-        let used = select.from.iter().flat_map(|from| &from.joins).filter_map(|join| match &join.join_operator {
-            JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => {
-                Some(on)
-            }
-            JoinOperator::Right(on) | JoinOperator::RightOuter(on) => Some(on),
-            _ => None,
-        });
+        let used = select.from.iter().flat_map(|from| &from.joins).filter_map(join_constraint);
         let mut names = used
             .flat_map(|on| if let JoinConstraint::Using(names) = on { &names[..] } else { &[] })
             .filter_map(|it| it.0.last()?.as_ident());

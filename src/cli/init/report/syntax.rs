@@ -6,7 +6,8 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Select, SelectItem, SetExpr, Value, visit_expressions,
+    FunctionArguments, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Select, SelectItem, SetExpr, Value,
+    visit_expressions,
 };
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::Keyword;
@@ -155,6 +156,14 @@ pub fn number(digits: &str) -> Expr {
 pub fn selected_value(item: &SelectItem) -> Option<&Expr> {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
+}
+
+pub fn join_constraint(join: &Join) -> Option<&JoinConstraint> {
+    use JoinOperator::{Inner, Left, LeftOuter, Right, RightOuter};
+    match &join.join_operator {
+        JoinOperator::Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) => Some(on),
         _ => None,
     }
 }

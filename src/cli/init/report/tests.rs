@@ -471,6 +471,9 @@ fn times_without_a_zone_that_are_ordered_or_told_apart_are_named_unless_they_are
         format!("{all} union {all}"),
         "select seller_id, paid_at, max(total) as total from orders group by 1, 2".to_owned(),
         numbered("partition by seller_id order by paid_at"),
+        format!("{all} join (select seller_id, paid_at from orders) b using (seller_id, paid_at)"),
+        format!("{all} natural join (select seller_id, paid_at from orders) b"),
+        format!("{all} where paid_at in (select paid_at from orders)"),
         numbered("partition by seller_id, paid_at order by id"),
     ] {
         assert!(is_named(&rows), "{rows}");

@@ -65,7 +65,7 @@ fn routed_partitions_are_counted_from_a_snapshot_only_if_it_has_all_that_may_hav
 
     topic.send(&[of("west", envelope("t", Null, Null))]);
     topic.send(&[read("north", [1, 16]), read("south", [4, 64])].concat());
-    eventually("it is read", WITHIN, || shop.lacks("another snapshot", "truncated") == "1 7 127");
+    eventually("it is read", WITHIN, || shop.lacks(UNREADABLE, "truncated") == "1 7 127");
     shop.order("reread");
     shop.has("1 4 85");
 }

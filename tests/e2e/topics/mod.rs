@@ -129,15 +129,20 @@ impl Shop {
     /// The answer says one thing, and the source's state the other. Gives the sales.
     #[track_caller]
     fn lacks(&self, in_answer: &str, in_state: &str) -> String {
-        let answer = self.first_answer(SALES, |it| it.exact || it.quality.to_string().contains(in_answer));
-        assert!(!answer.exact, "{:?}", answer.rows);
+        let doubted = || {
+            let answer = self.first_answer(SALES, |it| it.exact || it.quality.to_string().contains(in_answer));
+            assert!(!answer.exact, "{:?}", answer.rows);
+            answer
+        };
+        doubted();
         // The state is reported by itself, and may come after the answer.
         let since_ms = now_ms();
         while let Some(state) = Some(self.state()).filter(|state| !state.contains(in_state)) {
             assert!(now_ms() - since_ms < WITHIN.as_millis() as i64, "never '{in_state}': {state}");
             std::thread::sleep(Duration::from_millis(100));
         }
-        text(&answer)
+        // The first answer may have had an earlier trouble's doubt, which the next heartbeat replaces.
+        text(&doubted())
     }
 
     fn state(&self) -> String {
@@ -148,6 +153,8 @@ impl Shop {
     /// The masters refuse `pass` until they have heard of the trouble.
     fn order(&self, order: &str) {
         eventually(order, WITHIN, || self.sandbox.run(&["source", "shop", order]).status.success());
+        // A `reread` that still waited would go by messages that the test sends later.
+        eventually("the order is carried out", WITHIN, || !self.state().contains(r#""activity":"waiting""#));
     }
 }
 

@@ -47,6 +47,7 @@ fn complaint(view: &View, config: &Config) -> Option<(&'static str, &'static str
     match view {
         View { maintained: false, time: Some(_), .. } => Some(("time", ONLY_MAINTAINED)),
         View { maintained: false, keep_days: Some(_), .. } => Some(("keep_days", ONLY_MAINTAINED)),
+        View { maintained: false, unconfirmed: true, .. } => Some(("unconfirmed", ONLY_MAINTAINED)),
         View { maintained: false, .. } => None,
         View { metric: true, .. } => Some(("maintained", "a metric view stores no rows; leave out one of the two")),
         View { owner: None, .. } => Some((

@@ -1,6 +1,5 @@
 //! What the times and amounts of a maintained view are taken for.
 
-use holdfast_model::doubt::DoubtCode;
 use holdfast_query::measures::Measures;
 use holdfast_query::measures::source::{ColumnKind, MeasureSource, SourceClocks};
 
@@ -97,7 +96,7 @@ fn a_stored_column_is_money_in_the_unit_of_the_plain_views() {
             assert_eq!(source.columns[source.schema.index_of("x").expect(name)], kind, "{name}: {value}");
         }
         let measures = Measures::new(&catalog).expect(value);
-        assert!(MEASURES.iter().all(|name| measures.get(name).expect(name).doubts().next().is_none()), "{value}");
+        assert!(MEASURES.iter().all(|name| !measures.get(name).expect(name).is_ambiguous()), "{value}");
     }
 }
 
@@ -107,7 +106,7 @@ fn a_stored_amount_of_an_unclear_currency_or_unit_is_never_exact() {
         let catalog = with_money(&format!("currency, {value} as x"), "'total'").expect(value).catalog;
         let measures = Measures::new(&catalog).expect(value);
         for name in MEASURES {
-            assert!(measures.get(name).expect(name).doubts().eq([DoubtCode::AmbiguousMeasure]), "{name}: {value}");
+            assert!(measures.get(name).expect(name).is_ambiguous(), "{name}: {value}");
         }
     }
 }
@@ -117,7 +116,7 @@ fn a_stored_amount_beside_another_currency_is_not_exact_in_measures_or_rows() {
     let catalog = with_money("upper(units::text) as currency, total as x", "'total'").expect("it is valid").catalog;
     let measures = Measures::new(&catalog).expect("they are valid");
     for name in MEASURES {
-        assert!(measures.get(name).expect(name).doubts().eq([DoubtCode::AmbiguousMeasure]), "{name}");
+        assert!(measures.get(name).expect(name).is_ambiguous(), "{name}");
     }
     for name in ["plain", "kept", "above"] {
         let source = MeasureSource::named(name, None, &catalog).expect(name);

@@ -214,6 +214,9 @@ impl DefinitionSet {
             if table.view_digest != before.view_digest {
                 say(format!("view '{}' is computed again; until then its answers are not exact", table.name));
             }
+            if table.unconfirmed != before.unconfirmed {
+                say(format!("'{}' is {}confirmed", table.name, if table.unconfirmed { "un" } else { "" }));
+            }
             if renamed.is_empty() && before.stored() == table.stored() && reads_otherwise {
                 let when = if is_captured(table.first_name()) { ", and is read again" } else { " from now on" };
                 say(format!("table '{}' reads rows in another way{when}", table.name));
@@ -313,6 +316,7 @@ pub fn needs_version_6(text: &str) -> bool {
     let is_new = |measure: &MeasureConfig| measure.needs_version_6() || !measure.from.as_deref().is_none_or(has_time);
     !set.money.minor_units.is_empty()
         || set.views.iter().any(|view| view.maintained)
+        || set.tables.iter().any(|table| table.unconfirmed)
         || !set.money.factors.is_empty()
         || set.measures.values().any(is_new)
         || set.dashboards.iter().flat_map(|it| &it.tiles).any(|tile| tile.needs_version_6(has_time))

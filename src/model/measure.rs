@@ -53,9 +53,6 @@ pub struct MeasureConfig {
     /// The amounts of `from` are all in this currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub currency: Option<String>,
-    /// It may differ from the query that it was made from, so none of its answers is exact.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unconfirmed: bool,
 }
 
 impl MeasureConfig {
@@ -66,9 +63,7 @@ impl MeasureConfig {
             matches!(pair, [Token::Word(word), Token::LParen]
             if FUNCTIONS_OF_VERSION_6.iter().any(|name| name.eq_ignore_ascii_case(&word.value)))
         };
-        self.unconfirmed
-            || self.from.as_ref().is_some_and(|from| from.contains('.'))
-            || tokens.windows(2).any(is_new_call)
+        self.from.as_ref().is_some_and(|from| from.contains('.')) || tokens.windows(2).any(is_new_call)
     }
 }
 

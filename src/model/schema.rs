@@ -253,6 +253,8 @@ pub struct Table {
     pub row_choice: u64,
     /// As in `TableConfig`.
     pub view_digest: Option<u64>,
+    /// Likewise.
+    pub is_unconfirmed: bool,
     /// The zone of times that come without one.
     pub zone: Tz,
     pub keep_days: Option<u16>,
@@ -407,6 +409,7 @@ impl Table {
             filter: None,
             row_choice: 0,
             view_digest: config.view_digest,
+            is_unconfirmed: config.unconfirmed,
             zone,
             keep_days: config.keep_days,
             history,

@@ -45,6 +45,9 @@ pub struct TableConfig {
     /// The first day whose rows are captured. Those of earlier days are loaded from exports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured_from: Option<String>,
+    /// Its figures may differ from the query that they were made from, so no answer over it is exact.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unconfirmed: bool,
     /// It holds the rows of a maintained view, whose definition has this digest. No file has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_digest: Option<u64>,
@@ -91,6 +94,7 @@ impl From<&Table> for TableConfig {
             keep_days: None,
             archived_after_days: None,
             captured_from: table.history.captured_from().map(day_text),
+            unconfirmed: false,
             view_digest: None,
             columns: table.columns.iter().filter(|column| column.name != NO_TIME).map(column).collect(),
         }
@@ -178,6 +182,7 @@ impl TableConfig {
             keep_days: None,
             archived_after_days: None,
             captured_from: None,
+            unconfirmed: false,
             // Other SQL changes the rows, and not what they mean.
             view_digest: self.view_digest.map(|_| 0),
             columns: first.into_iter().chain(added).map(stored).collect(),

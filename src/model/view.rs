@@ -25,6 +25,9 @@ pub struct View {
     /// Likewise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_days: Option<u16>,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unconfirmed: bool,
     /// Of a generated view, which adds exchange rates to a metric table, a view or a table: that one's name.
     #[serde(skip)]
     pub converts: Option<String>,

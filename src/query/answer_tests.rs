@@ -33,6 +33,8 @@ fn sample() -> RecordBatch {
 fn quality() -> Quality {
     let asked = QueryScope {
         is_by_key: false,
+        is_of_all_windows: false,
+        is_unconfirmed: false,
         metric_table: "gmv_hour",
         table: "orders",
         source: None,

@@ -134,6 +134,10 @@ pub struct QueryScope<'a> {
     pub keys: Option<&'a [Key]>,
     /// Its rows are used key by key, so nobody misses those of no key.
     pub is_by_key: bool,
+    /// It reads a metric without a bound in time, so the rows that are in no window are missed.
+    pub is_of_all_windows: bool,
+    /// The source table is marked so.
+    pub is_unconfirmed: bool,
     /// The time range of the windows asked for (Unix milliseconds, end exclusive); `i64::MIN` and `MAX` if open.
     pub from_ms: i64,
     pub to_ms: i64,
@@ -315,6 +319,11 @@ impl Quality {
                     Some(one.partition),
                 );
             }
+        }
+        if scope.is_unconfirmed {
+            let (code, table) = (DoubtCode::Unconfirmed, scope.metric_table);
+            let reason = FailureReason::own(code.cause());
+            unavailable.add(UnavailablePart::new(code, table, reason, NamedData::table(table)), None);
         }
         if !unavailable.is_empty() {
             // An unavailable part may lack any number of changes.
@@ -526,6 +535,9 @@ fn cut_off<T>(listed: &mut Vec<T>) -> u64 {
 /// Does the gap affect what was asked for?
 fn is_relevant(gap: &Doubt, scope: QueryScope<'_>) -> bool {
     if !gap.concerns(scope.keys) || scope.is_by_key && gap.is_only_of_totals() {
+        return false;
+    }
+    if gap.code == DoubtCode::ViewRowsWithoutTime && !scope.is_of_all_windows {
         return false;
     }
     // The table of missing changes may be unknown.

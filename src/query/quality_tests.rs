@@ -10,6 +10,8 @@ const HOUR_MS: i64 = 3_600_000;
 
 const ASKED: QueryScope<'static> = QueryScope {
     is_by_key: false,
+    is_of_all_windows: false,
+    is_unconfirmed: false,
     metric_table: "gmv_hour",
     table: "orders",
     source: None,
@@ -34,6 +36,14 @@ fn evidence(record: Option<Record>) -> PartitionEvidence {
 
 fn quality(evidence: &[PartitionEvidence]) -> Quality {
     Quality::of(evidence, ASKED, Modes::default(), 10_000)
+}
+
+#[test]
+fn rows_without_a_time_are_missed_only_over_all_windows() {
+    let missing = vec![Doubt::new(DoubtCode::ViewRowsWithoutTime, "orders")];
+    let read = [evidence(Some(Record { missing, ..record(9_000) }))];
+    assert!(quality(&read).exact);
+    assert!(!Quality::of(&read, QueryScope { is_of_all_windows: true, ..ASKED }, Modes::default(), 10_000).exact);
 }
 
 #[test]

@@ -185,7 +185,7 @@ fn read_alike(one: &Measure, other: &Measure) -> bool {
         && one.apart_by() == other.apart_by()
         && is_converted(one) == is_converted(other)
         && Measure::convert_themselves(&[one]) == Measure::convert_themselves(&[other])
-        && [one, other].iter().all(|it| !it.formula.looks_back() && it.doubts().next().is_none())
+        && [one, other].iter().all(|it| !it.formula.looks_back() && !it.is_ambiguous())
 }
 
 /// Their first days. The last is the span's last month, or this one.

@@ -20,7 +20,7 @@ use crate::rights::MeasureRights;
 use crate::rows::{self, RowList};
 use crate::run_service::ReportRun;
 use crate::table::{self, MeasureTable};
-use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
+use crate::tile_quality::{DoubtKind, TileQuality};
 use crate::why;
 
 /// Figures and their rows take about so many times the memory of their answers.
@@ -118,9 +118,6 @@ impl ReportRun<'_> {
         let answer = self.answer(select, QueryTraits::of(request.measure)).await?;
         let mut quality = answer.quality;
         self.judge_rows(source, &columns, &mut quality);
-        if request.measure.is_unconfirmed {
-            quality.add(DoubtKind::Unconfirmed, ALL_TIME);
-        }
         let period = &request.scope.period;
         let unclear = period.unclear_hours(request.measure, request.times != period.instants(AFTER));
         for hours in unclear.into_iter().filter(|it| it.contains(&request.times.start)) {

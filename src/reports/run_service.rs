@@ -32,7 +32,7 @@ use crate::names::{self, NameTable, Names, Unnamed};
 use crate::period::Period;
 use crate::queries::{QueryTraits, RowReach, TileAnswer, TileQuery};
 use crate::spans::SpanRequest;
-use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality, kind_of};
+use crate::tile_quality::{ALL_TIME, DoubtKind, TileQuality};
 use crate::{clocks, definitions_service};
 
 /// Few enough that two dashboards of one client are no flood.
@@ -104,7 +104,9 @@ impl<'a> ReportRun<'a> {
     /// Adds the doubts that follow from the definitions, whatever the rows are.
     pub fn judge(&self, measure: &Measure, quality: &mut TileQuality) {
         self.judge_clocks(&Vec::from_iter(measure.sources().into_iter().map(|it| it.clocks)), quality);
-        measure.doubts().for_each(|code| quality.add(kind_of(code, DoubtKind::Ambiguous), ALL_TIME));
+        if measure.is_ambiguous() {
+            quality.add(DoubtKind::Ambiguous, ALL_TIME);
+        }
     }
 
     pub fn judge_clocks(&self, clocks: &[SourceClocks], quality: &mut TileQuality) {

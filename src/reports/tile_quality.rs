@@ -63,7 +63,7 @@ pub enum DoubtKind {
     Clocks,
     /// A measure's definition can be read in two ways.
     Ambiguous,
-    /// A measure may differ from the query that it was made from.
+    /// A table or a view may differ from the query that it was made from.
     Unconfirmed,
 }
 
@@ -180,13 +180,13 @@ impl TileQuality {
     }
 }
 
-pub fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
+fn kind_of(code: DoubtCode, otherwise: DoubtKind) -> DoubtKind {
     match code {
         DoubtCode::Backfilling | DoubtCode::ZoneRecount => DoubtKind::Building,
         DoubtCode::Expired | DoubtCode::RemovedEarlier => DoubtKind::NotKept,
         DoubtCode::NoExchangeRate => DoubtKind::NoRate,
         DoubtCode::AddedCurrencies => DoubtKind::Currencies,
-        DoubtCode::UnconfirmedMeasure => DoubtKind::Unconfirmed,
+        DoubtCode::Unconfirmed => DoubtKind::Unconfirmed,
         _ => otherwise,
     }
 }

@@ -135,6 +135,30 @@ fn a_bad_row_casts_doubt_only_on_its_seller_one_without_a_seller_on_totals_and_p
     shop.database.sql("update shop.products set shop = 3 where id = 13");
     agrees(&shop, "2", "true");
 
+    shop.database
+        .sql("insert into shop.moments values (90000, null); insert into shop.items values (90000, 90000, 13, '1')");
+    eventually("the doubt about all days", LONG, || {
+        of_seller(3).quality.to_string().contains("view-rows-without-time")
+    });
+    let is_exact = |sql: &str| client.query(sql).answer().exact;
+    assert!(!of_all().exact && (0..10).all(|seller| of_seller(seller).exact == (seller != 3)));
+    assert!(is_exact("select sum(total) from sold_day where window_start >= '2000-01-01'"));
+    let untimed = client.query("select count(*) from lines where at is null").answer();
+    assert!(untimed.exact && untimed.rows == [[json!(1)]], "{:?}", untimed.rows);
+    shop.database.sql("delete from shop.items where id = 90000");
+    agrees(&shop, "2", "true");
+
+    let above = "[[view]]\nname = 'above'\nmaintained = true\nowner = 'shop'\nsql = 'select shop, amount from lines'\n";
+    shop.edit_and_apply(&format!(
+        "{}{above}",
+        config.replace("owner = \"shop\"", "owner = 'shop'\nunconfirmed = true")
+    ));
+    for table in ["sold_day", "lines", "above"] {
+        let quality = client.query(&format!("select count(*) from {table} where shop = 1")).answer().quality;
+        assert!(quality["exact"] == false && quality.to_string().contains("\"unconfirmed\""), "{table}: {quality}");
+    }
+    assert!(is_exact("select count(*) from items"));
+
     shop.edit_and_apply(
         &config.replace("i.product_id\"\"\"", "i.product_id union all select shop, at, amount from bonuses\"\"\""),
     );

@@ -255,6 +255,8 @@ impl World {
         let (keys, days) = (keys.map(|keys| keys.concat()), &question.parts[0].key.days);
         let mut asked = QueryScope {
             is_by_key: false,
+            is_of_all_windows: false,
+            is_unconfirmed: false,
             metric_table: &metric_table.name,
             table: "orders",
             source: Some(shop::SOURCE),

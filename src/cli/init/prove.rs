@@ -109,7 +109,9 @@ impl MeasuresQuality {
     /// Why the numbers cannot be compared yet. The proof itself answers the other doubts.
     fn obstacle(&self) -> Option<&str> {
         let doubts = Vec::from_iter(self.missing.iter().chain(&self.unavailable));
-        let is_answered = |code| matches!(code, DoubtCode::UnconfirmedMeasure | DoubtCode::ViewRowsWithoutOwner);
+        let is_answered = |code| {
+            matches!(code, DoubtCode::Unconfirmed | DoubtCode::ViewRowsWithoutOwner | DoubtCode::ViewRowsWithoutTime)
+        };
         let has_unlisted = self.missing_more + self.unavailable_more > 0 || !self.exact && doubts.is_empty();
         let listed = doubts.into_iter().find(|doubt| !is_answered(doubt.code));
         listed.map(|doubt| doubt.reason.as_str()).or(has_unlisted.then_some("changes are missing"))

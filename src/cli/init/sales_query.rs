@@ -14,6 +14,7 @@ use super::proposal::{ColumnChoices, TableProposal};
 use super::roles::{ColumnRoles, RoleSearch, SqlParts};
 use super::schema::{ReachedColumn, ShopSchema, TableLink};
 use super::shop::find_sales;
+use super::survey::SurveyedColumn;
 use super::{cancelled, meaning};
 
 pub struct SalesQuery {
@@ -137,10 +138,16 @@ impl SalesQuery {
             Some(units) => format!("sum(({amount}) * {units}) as revenue"),
             None => format!("sum({amount}){} as revenue", if is_cents { " / 100.0" } else { "" }),
         });
-        let conditions: Vec<String> = match filter {
+        let mut conditions: Vec<String> = match filter {
             Some(parts) => Vec::from_iter(Some(from.sql(parts)).filter(|text| !text.trim().is_empty())),
             None => statuses.iter().filter_map(|status| from.condition(status)).collect(),
         };
+        // A row without a time is one that was not paid yet. A view would miss it in totals over all days.
+        let may_lack = |column: &SurveyedColumn| column.may_be_null || !column.is_time();
+        if let Some(time) = time.as_ref().filter(|time| self.needs_view && may_lack(schema.column(&time.value))) {
+            conditions.iter_mut().filter(|_| filter.is_some()).for_each(|own| *own = format!("({own})"));
+            conditions.push(format!("{} is not null", from.time(&time.value)));
+        }
         let filter =
             if conditions.is_empty() { String::new() } else { format!("where {}\n", conditions.join("\n  and ")) };
         format!("select {}\n{}{filter}group by {}", selected.join(", "), from.text, groups.join(", "))

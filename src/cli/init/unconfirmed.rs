@@ -14,8 +14,8 @@ const MAY_DIFFER: Wording =
 pub enum UnconfirmedMark {
     /// Of the dashboard. Its answers stay exact.
     Heading(Wording),
-    /// `unconfirmed = true`, so that no answer is exact.
-    Measures,
+    /// `unconfirmed = true` on the table or view of the sales, so that no answer over them is exact.
+    Rows,
 }
 
 impl UnconfirmedMark {
@@ -55,7 +55,7 @@ impl UnconfirmedParts {
 
     pub fn mark(&self) -> Option<UnconfirmedMark> {
         match self {
-            _ if self.may_miscount => Some(UnconfirmedMark::Measures),
+            _ if self.may_miscount => Some(UnconfirmedMark::Rows),
             _ if !self.guesses.is_empty() => Some(UnconfirmedMark::Heading(GUESSED)),
             _ => (!self.warnings.is_empty()).then_some(UnconfirmedMark::Heading(MAY_DIFFER)),
         }
@@ -68,8 +68,8 @@ impl UnconfirmedParts {
             None => return String::new(),
             Some(UnconfirmedMark::Heading(GUESSED)) => HEADING.to_owned(),
             Some(UnconfirmedMark::Heading(_)) => format!("{HEADING} {CHECK}"),
-            Some(UnconfirmedMark::Measures) => {
-                format!("The dashboard is not exact until you remove `unconfirmed = true` from its measures. {CHECK}")
+            Some(UnconfirmedMark::Rows) => {
+                format!("These figures are not exact until you remove the line `unconfirmed = true`. {CHECK}")
             }
         };
         let guess = |UnsureGuess { flag, reason }: &UnsureGuess| {

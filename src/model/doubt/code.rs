@@ -210,6 +210,9 @@ codes! {
     ViewRowsWithoutOwner "view-rows-without-owner":
         "the view has rows without an owner, which no total over all merchants includes",
         "Give them an owner in the view's SQL, with `coalesce`, or leave them out with `is not null`. Each merchant's answers are exact.";
+    ViewRowsWithoutTime "view-rows-without-time":
+        "the view has rows without a time, which no metric includes",
+        "Query a span of days. Or give them a time in the view's SQL, with `coalesce`, or leave them out with `is not null`.";
 
     // Time zones and clocks.
     ZoneRecount "zone-recount":
@@ -267,9 +270,9 @@ codes! {
     AmbiguousMeasure "ambiguous-measure":
         "a measure's definition can be read in two ways",
         "`holdfast config check` names its line, and what to add.";
-    UnconfirmedMeasure "unconfirmed-measure":
-        "a measure is marked `unconfirmed`: it may differ from the query that it was made from",
-        "Compare them with `holdfast prove`. If the difference that `init` has named cannot affect your rows, remove `unconfirmed` from the measure.";
+    Unconfirmed "unconfirmed":
+        "its table or view is marked `unconfirmed`: the figures may differ from the query that they were made from",
+        "Compare them with `holdfast prove`. If the difference that `init` has named cannot affect your rows, remove that line from the configuration.";
     SummedMeasure "summed-measure":
         "the query sums values of a measure that does not add up, such as a ratio or a distinct count",
         "Select `measure(…)` from the table of measures itself, grouped as the answer is.";

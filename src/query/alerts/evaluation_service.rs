@@ -53,8 +53,7 @@ fn prepared(rule: &AlertRule) -> &Arc<PreparedQuery> {
 fn query_at(rule: &AlertRule, check: Check, lookups: Option<Copied>) -> Result<CheckQuery, QueryError> {
     let (view, until_ms) = rule.at(prepared(rule), check)?;
     let lookups = lookups.transpose()?.map(|it| it.for_caller(&Caller::local()));
-    // With a `limit`, one key's rows depend on the others.
-    let is_by_key = rule.key_column.is_some() && rule.scopes != [None];
+    let is_by_key = rule.is_by_key;
     Ok((BoundQuery { lookups, is_by_key, ..BoundQuery::of(prepared(rule).clone(), view) }, until_ms))
 }
 

@@ -32,6 +32,7 @@ pub fn shape(plans: &PlanCache, sql: &str, now_ms: i64) -> Result<AlertShape, Qu
             table: reads.first().filter(|_| !plan.is_explain)?.table().clone(),
             schema: plan.schema(),
             key_column: key_column(plan, plans.catalog()),
+            is_by_key: false,
             scopes: vec![None],
             always_has_row: always_has_row(&plan.result.plan),
             open_ended: open.map(|read| read.table().clone()).collect(),

@@ -10,6 +10,7 @@ use arrow::datatypes::SchemaRef;
 use holdfast_model::alert::AlertConfig;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::codec;
+use holdfast_model::expr::Expr;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::metric::MetricTable;
 use holdfast_model::window::Calendar;
@@ -21,7 +22,7 @@ use super::relational_query;
 use super::schedule::{Check, CheckSchedule};
 use crate::QueryError;
 use crate::caller_view::CallerView;
-use crate::sql::plan::QueryPlan;
+use crate::sql::plan::{Grouping, QueryPlan};
 use crate::sql::plan_cache::{PlanCache, PreparedQuery};
 use crate::sql::pruning::Scan;
 use crate::sql::read_rights::shared_plan;
@@ -45,6 +46,8 @@ pub struct AlertRule {
     pub schedule: CheckSchedule,
     /// The column of its answer that has the partition key. `None`: it fires as a whole.
     pub key_column: Option<usize>,
+    /// Whether it fires for a key depends on that key's rows alone, and it does not look for rows without a key.
+    pub is_by_key: bool,
     /// What is decided apart from the rest: single partitions, or `None` for all together. Never empty.
     pub scopes: Vec<Option<PartitionId>>,
     /// It names no last window.
@@ -56,6 +59,7 @@ pub struct AlertShape {
     pub table: Arc<MetricTable>,
     pub schema: SchemaRef,
     pub key_column: Option<usize>,
+    pub is_by_key: bool,
     pub scopes: Vec<Option<PartitionId>>,
     pub always_has_row: bool,
     /// The metric tables of which it names no last window.
@@ -96,6 +100,7 @@ impl AlertRule {
             table: shape.table,
             plans: plans.clone(),
             key_column: shape.key_column,
+            is_by_key: shape.is_by_key,
             scopes: shape.scopes,
             is_so_far: !shape.open_ended.is_empty(),
         })
@@ -159,6 +164,7 @@ fn plain_shape(prepared: &PreparedQuery, catalog: &Catalog, partitions: u16) -> 
         table: plan.table.clone(),
         schema: plan.schema.clone(),
         key_column,
+        is_by_key: is_separable && !has_condition_on_key(plan),
         scopes,
         always_has_row,
         open_ended,
@@ -186,6 +192,18 @@ fn merges_keys(plan: &QueryPlan) -> bool {
             && key.data_type().is_string()
             && key.as_collated_column().is_some_and(|it| plan.read_columns[it] == 1)
     })
+}
+
+/// Such a condition may be meant for null, as `shop is null` is. Those that choose some keys are not in the plan's filters.
+fn has_condition_on_key(plan: &QueryPlan) -> bool {
+    let reads_key = |expr: &Expr| expr.columns().into_iter().any(|column| plan.read_columns[column] == 1);
+    let is_of_key = |grouping: &Grouping, column: usize| match column.checked_sub(grouping.keys.len()) {
+        None => reads_key(&grouping.keys[column]),
+        Some(at) => grouping.aggregates.get(at).is_none_or(|it| it.argument.iter().chain(&it.filter).any(reads_key)),
+    };
+    let in_having = |it: &Grouping| it.having.iter().flat_map(Expr::columns).any(|column| is_of_key(it, column));
+    plan.day_filter.iter().chain(&plan.filter).any(|condition| condition.columns().contains(&1))
+        || plan.grouping.as_ref().is_some_and(in_having)
 }
 
 fn key_column(plan: &QueryPlan) -> Option<usize> {

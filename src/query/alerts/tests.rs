@@ -589,6 +589,31 @@ async fn alertmanager_hears_again_what_fires_also_from_the_next_node_and_without
 }
 
 #[test]
+fn an_alert_does_without_rows_of_no_key_only_if_they_cannot_decide_it() {
+    let definitions = r#"
+        table = [{ name = "t", key = [], partition_by = "shop", time = "at", columns = { shop = "int", at = "timestamp" } }]
+        metric = [{ name = "m", table = "t", select = ["count(*) as n"], windows = ["day"] }]"#;
+    let catalog = crate::fixture::catalog_of(definitions, holdfast_model::window::Calendar::utc());
+    let plans =
+        Arc::new(crate::sql::plan_cache::PlanCache::new(catalog.into(), &crate::settings::Settings::for_tests()));
+    let queries = [
+        ("group by 1 having sum(n) > 5", true),
+        ("where shop in (1, 2) and n > 1", true),
+        ("group by 1 order by sum(n) desc limit 1", false),
+        ("where shop is null", false),
+        ("where coalesce(shop, 0) = 0 group by 1", false),
+        ("group by 1 having shop is null", false),
+        ("group by 1 having count(shop) = 0", false),
+    ];
+    for (rest, is_by_key) in queries {
+        for partitions in [1, PARTITIONS] {
+            let rule = AlertRule::new(&alert(&format!("select shop from m_day {rest}"), HOUR_MS), &plans, partitions);
+            assert_eq!(rule.unwrap().is_by_key, is_by_key, "{rest}, {partitions}");
+        }
+    }
+}
+
+#[test]
 fn spellings_of_a_key_that_make_one_group_are_decided_together() {
     let definitions = r#"
         table = [{ name = "t", key = [], partition_by = "shop", time = "at", columns = { shop = "text", at = "timestamp" } }]

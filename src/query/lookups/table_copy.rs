@@ -118,6 +118,8 @@ impl TableCopy {
             source,
             keys: None,
             is_by_key: false,
+            is_of_all_windows: !self.of.table.is_of_rows(),
+            is_unconfirmed: catalog.table(table).is_some_and(|table| table.is_unconfirmed),
             from_ms: i64::MIN,
             to_ms: i64::MAX,
             beside_ms: 0,

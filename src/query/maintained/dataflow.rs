@@ -29,6 +29,7 @@ pub(super) struct PlannedStages {
     pub result: Vec<(String, ColumnNumber)>,
     /// The SQL of the view, and of those within it.
     pub texts: Vec<String>,
+    pub reads_unconfirmed_view: bool,
 }
 
 /// Where changes go.

@@ -123,11 +123,14 @@ impl ChangeFlow<'_> {
         let table = &self.dataflow.view.table;
         let mut columns = table.columns.iter().map(|it| self.stored(it, &mut changes)).collect::<Result<Vec<_>>>()?;
         let owners = columns[table.partition_by].clone();
+        let (times, partitions) = (table.has_time().then(|| &columns[table.time]), self.owed.shares().len() as u16);
         for (row, mark) in changes.marks.iter().enumerate() {
             if mark.is_tainted {
                 self.left_out.add_tainted(Some(&owners), row, mark.weight);
             } else if owners.is_null(row) {
                 self.left_out.without_owner += mark.weight;
+            } else if times.is_some_and(|times| times.is_null(row)) {
+                self.left_out.add_without_time(&owners, row, mark.weight, partitions);
             }
         }
         columns.push(Arc::new(Int64Array::from_iter_values(changes.marks.iter().map(|mark| mark.weight))));

@@ -57,6 +57,7 @@ pub fn plan(view: &View, catalog: &Catalog) -> Planned<PlannedStages> {
             owner_remedy: "select it unchanged as the owner, or join it to the owner with =",
             outlet: Outlet::View,
         };
+        let is_unconfirmed = facts.view_texts.keys().filter_map(|name| catalog.view(name)).any(|it| it.unconfirmed);
         let texts = [view.sql.clone()].into_iter().chain(facts.view_texts.into_values()).collect();
         let stages = PlannedStages {
             columns: facts.columns,
@@ -65,6 +66,7 @@ pub fn plan(view: &View, catalog: &Catalog) -> Planned<PlannedStages> {
             indexes: 0,
             result: named,
             texts,
+            reads_unconfirmed_view: is_unconfirmed,
         };
         let mut planner = StagePlanner { view, shared: &facts.shared, stages };
         planner.add(&result.plan, demand)?;

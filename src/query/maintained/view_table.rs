@@ -73,6 +73,7 @@ pub fn plan(view: &View, catalog: &Catalog) -> Result<ViewTablePlan, QueryError>
         keep_days: view.keep_days,
         archived_after_days: None,
         captured_from: None,
+        unconfirmed: view.unconfirmed || stages.reads_unconfirmed_view || inputs.iter().any(|it| it.is_unconfirmed),
         // TOML has no larger numbers, and 0 means none.
         view_digest: Some(xxh3_64(described.as_bytes()) >> 1 | 1),
         columns: columns.into_iter().map(|(name, kind)| (name, kind.to_string().into())).collect(),

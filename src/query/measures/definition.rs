@@ -184,9 +184,7 @@ impl<'a> Definer<'a> {
             let guessed = source.as_deref().and_then(MeasureSource::as_guessed).map(Arc::new);
             guessed.and_then(|guessed| over(Some(&guessed)).ok()).ok_or(reason)
         });
-        let mut measure = measure.map_err(|reason| wrong("value", reason))?;
-        measure.is_unconfirmed |= names_in(&ast).iter().filter_map(|it| self.found.get(it)).any(|it| it.is_unconfirmed);
-        self.found.all.push(Arc::new(measure));
+        self.found.all.push(Arc::new(measure.map_err(|reason| wrong("value", reason))?));
         Ok(())
     }
 
@@ -540,8 +538,7 @@ impl<'a> Definer<'a> {
                 );
             }
         };
-        let is_unconfirmed = config.unconfirmed;
-        let measure = Measure { name: name.to_owned(), formula, format, currency, config, is_unconfirmed };
+        let measure = Measure { name: name.to_owned(), formula, format, currency, config };
         match measure.apart_by() {
             Some(column) if measure.dimension(column).is_none() => Err(format!(
                 "without [money] rates it is computed for each currency, so all its sources need '{column}'"

@@ -5,7 +5,6 @@
 //!
 //! Invariant: the result reads only what the caller may read without it. A table, view or `with` query of such a name goes first.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch};
@@ -93,8 +92,8 @@ pub struct Expansion {
     pub nulls: NullVisibility,
     /// A measure may be no money, or converted, so that its aggregate may meet several currencies and be right.
     pub may_mix_currencies: bool,
-    /// About the definitions of its measures.
-    pub doubts: BTreeSet<DoubtCode>,
+    /// The definition of one of its measures is.
+    pub is_ambiguous: bool,
     pub(super) notes: Vec<AnswerNote>,
     pub(super) notes_on_nulls: Vec<NullNote>,
 }

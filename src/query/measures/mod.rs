@@ -46,7 +46,6 @@ pub mod view_times;
 use std::sync::Arc;
 
 use holdfast_model::catalog::Catalog;
-use holdfast_model::doubt::DoubtCode;
 use holdfast_model::label::Label;
 use holdfast_model::measure::{MeasureConfig, MeasureFormat};
 use holdfast_model::window::WindowKind;
@@ -67,8 +66,6 @@ pub struct Measure {
     pub format: MeasureFormat,
     pub currency: MeasureCurrency,
     pub config: MeasureConfig,
-    /// By its own `unconfirmed`, or by that of a measure that it names.
-    pub is_unconfirmed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,14 +187,8 @@ impl Measure {
         !fixed.is_empty() && fixed.iter().all(|part| part.converts_itself)
     }
 
-    fn is_ambiguous(&self) -> bool {
+    pub fn is_ambiguous(&self) -> bool {
         self.formula.parts().iter().any(|part| part.ambiguity.is_some())
-    }
-
-    /// Those that follow from its definition, whatever the rows are.
-    pub fn doubts(&self) -> impl Iterator<Item = DoubtCode> + use<> {
-        let ambiguous = self.is_ambiguous().then_some(DoubtCode::AmbiguousMeasure);
-        ambiguous.into_iter().chain(self.is_unconfirmed.then_some(DoubtCode::UnconfirmedMeasure))
     }
 
     /// Each once.

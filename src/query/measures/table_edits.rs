@@ -263,7 +263,7 @@ impl<'a> TableEditor<'a> {
     fn call(&mut self, call: &MeasureCall, select: &MeasureSelect<'_>, columns: ColumnNaming) -> Result<(), SqlError> {
         let measure = self.measure_of(call);
         let name = &measure.name;
-        self.result.doubts.extend(measure.doubts());
+        self.result.is_ambiguous |= measure.is_ambiguous();
         if call.form != CallForm::Measure && !measure.formula.adds_up() {
             self.note(Some(noted(format!("{name} does not add up, so sum({name}) is its value for the whole group"))));
         }
@@ -340,7 +340,7 @@ impl<'a> TableEditor<'a> {
     fn one_row_each(&mut self, table: &TableUse) -> Result<SqlFrom, SqlError> {
         let grain = table.grain;
         let mut measures = self.selected_measures(table);
-        self.result.doubts.extend(measures.iter().flat_map(|measure| measure.doubts()));
+        self.result.is_ambiguous |= measures.iter().any(|measure| measure.is_ambiguous());
         if measures.is_empty() {
             measures = self.measures_with_groups(table);
         }

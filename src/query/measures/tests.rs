@@ -192,12 +192,3 @@ fn a_measure_that_may_convert_its_amounts_is_doubted_also_where_it_needs_rows() 
     let by_buyer = converted.with_columns(&["buyer"]).expect("the rows have a buyer");
     assert!(converted.is_ambiguous() && by_buyer.is_ambiguous());
 }
-
-#[test]
-fn a_measure_is_unconfirmed_if_one_that_it_names_is() {
-    let defined = "[measure]\nmarked = { value = 'sold.n', unconfirmed = true }\nplain = { value = 'sold.n' }\n\
-                   above = { value = 'plain + marked' }\ntop = { value = '2 * above' }";
-    let doubts = ["marked", "plain", "above", "top"].map(|name| measure(defined, name).doubts().next());
-    let unconfirmed = Some(DoubtCode::UnconfirmedMeasure);
-    assert_eq!(doubts, [unconfirmed, None, unconfirmed, unconfirmed]);
-}

@@ -155,6 +155,8 @@ impl BoundQuery {
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
             is_by_key: self.is_by_key,
+            is_of_all_windows: !table.is_of_rows() && *windows_us == (i64::MIN..=i64::MAX),
+            is_unconfirmed: table.metric.table.is_unconfirmed,
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
             to_ms: end_us.saturating_add(999).div_euclid(1_000),
             beside_ms: if table.metric.zone_by.is_some() { OWN_CLOCKS_MS } else { 0 },

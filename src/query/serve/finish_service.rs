@@ -121,8 +121,8 @@ impl DraftAnswer {
         if is_summed {
             self.quality.add_doubt(DoubtCode::SummedMeasure, "some groups", NamedData::Nothing);
         }
-        for code in &expansion.doubts {
-            self.quality.add_doubt(*code, "a measure", NamedData::Nothing);
+        if expansion.is_ambiguous {
+            self.quality.add_doubt(DoubtCode::AmbiguousMeasure, "a measure", NamedData::Nothing);
         }
     }
 

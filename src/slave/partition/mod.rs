@@ -328,6 +328,8 @@ impl Partition {
         quality.missing.retain(|missing| !building.contains_key(&missing.table) && !missing.is_expired());
         // Its task reports that.
         quality.missing.retain(|missing| missing.code != DoubtCode::ViewBeingComputed);
+        // Nor are rows that have no time yet, as unpaid orders: every span of days is exact.
+        quality.missing.retain(|missing| missing.code != DoubtCode::ViewRowsWithoutTime);
         let paused = self.pause().and_then(PauseReason::trouble).map(str::to_owned);
         PartitionReport {
             partition: self.id,

@@ -48,8 +48,8 @@ OF_BOTH = [
         ["maintained = true", 'partition_by = "sellerId"', "!secret_key", "!rebate", "[measure.orders]"],
     ),
     Report(
-        "select seller_id, paid_on, sum(amount) from payouts where amount > 2 group by 1, 2",
-        ["!maintained", 'where = "amount > 2"'],
+        "select seller_id, paid_on, sum(amount) from payouts where amount > 2 and paid_on is not null group by 1, 2",
+        ["!maintained", 'where = "amount > 2 and paid_on is not null"'],
     ),
     # An empty text is a seller, and null is none.
     Report(
@@ -78,6 +78,12 @@ OF_POSTGRES = Report(
     round(sum(i.cents / 7 * (1 - i.rebate::numeric) + (p.details #>> '{{fees,0}}')::numeric), 2) as revenue
     {JOINED.replace("items", "public.items")} where o.state = any (array['paid', 'Paid'::text]) group by 1, 2""",
     ["json_value", "trunc("],
+)
+# PostgreSQL keeps six digits of each: 12345.67 becomes 12345.7.
+OF_REALS = Report(
+    f"""select p."sellerId", date(o."Paid at"), sum(rebate::numeric * cents) as revenue,
+    sum(rebate::numeric(12,3)) as rebates {JOINED} group by 1, 2""",
+    ["real_digits", "!unconfirmed = true"],
 )
 # Each quotient that is rounded to six digits would be a third of a cent too small.
 OF_QUOTIENTS = Report(
@@ -147,7 +153,8 @@ class Marketplace:
         state = pick(["paid", "Paid", "paid ", "cancelled", "new"])
         tax = pick(["0.1", "0.100", "0.10000000000000000001", "[0.1]"])
         details = f'"maker": {{"id": {number(3)}}}, "fees": [{number(9)}.25], "sizes": {{"0": 1}}, "tax": {tax}'
-        item = f"{number(400)}, {number(30)}, {number(10)}, {number(4)}, {number(5000)}, 0.{number(3)}"
+        rebate = pick(["0", "0.1", "0.2", "12345.67", "1.234565", "12345.25"])
+        item = f"{number(400)}, {number(30)}, {number(10)}, {number(4)}, {number(5000)}, {rebate}"
         order = self.in_dialect('"order"')
         return [
             f"insert into products values ({number(9)}, {number(4)}, 'made-up', '{{{details}}}', 'paid')",
@@ -244,6 +251,9 @@ def check_doubts(shop: Marketplace, binary: str, file: Path) -> None:
     with shop.running(binary, "--sql", file) as (holdfast, _):
         prove(holdfast, file, 0)
         await_doubts(holdfast, "&key=1", ["unconfirmed"])
+        below = holdfast.run("query", "select count(*) from sales_day where seller_id = 1")
+        if "unconfirmed" not in below.stdout + below.stderr:
+            raise FailureError(f"the metric below the measures is exact: {below.stdout}{below.stderr}")
 
 
 def check_zone(shop: Marketplace, binary: str, file: Path) -> None:
@@ -290,7 +300,7 @@ def main() -> None:
         is_postgres, file = "postgres" in options.kind, Path(folder, "report.sql")
         with Postgres(options.kind) if is_postgres else Database(options.kind, Path(folder, "database")) as database:
             shop = Marketplace(database)
-            of_postgres = [OF_POSTGRES, OF_QUOTIENTS, OF_JSON, OF_DIGITS_AND_SPACES]
+            of_postgres = [OF_POSTGRES, OF_REALS, OF_QUOTIENTS, OF_JSON, OF_DIGITS_AND_SPACES]
             own = of_postgres if is_postgres else [OF_MYSQL, OF_COLLATIONS]
             for report in OF_BOTH + own:
                 check_report(shop, options.binary, report, file)

@@ -15,6 +15,7 @@ use sqlparser::ast::{
 use super::dialect::{metric_text, query_text};
 use super::formula::KeptAggregate;
 use super::kinds::ValueKind;
+use super::nulls::excludes_null;
 use super::shape::{ReportShape, RowsForm, place_name, within_day};
 use super::syntax::{any_part, as_call, as_column, bare, first_select, number};
 use super::{ReadTable, dialect_of};
@@ -141,7 +142,7 @@ impl<'a> ReportDefinitions<'a> {
         let Query { with: None, body, .. } = &shape.query else { return None };
         let SetExpr::Select(select) = &**body else { return None };
         let is_one_table = matches!(&select.from[..], [only] if only.joins.is_empty() && matches!(only.relation, TableFactor::Table { .. }));
-        let column = |expr| shape.scope.column(expr).map(|found| found.column);
+        let column = |expr: &Expr| shape.scope.column(expr).map(|found| found.column);
         let time = &shape.columns[shape.time.value].expr;
         let (owner, time) =
             (column(&shape.columns[shape.seller.value?].expr)?, column(within_day(time).unwrap_or(time))?);
@@ -156,7 +157,11 @@ impl<'a> ReportDefinitions<'a> {
         // Beside a currency, a factor could be an exchange rate.
         let has_clear_money =
             shape.currency.value.is_none() || arguments.iter().flatten().all(|it| as_column(it).is_some());
+        // Only a view says so if it has rows without an owner or a time.
+        let is_time = |part: &Expr| column(within_day(part).unwrap_or(part)).is_some_and(|it| it.name == time.name);
+        let has_time = !time.may_be_null || select.selection.as_ref().is_some_and(|it| excludes_null(it, &is_time));
         let fits = is_one_table
+            && has_time
             && select.distinct.is_none()
             && shape.form != RowsForm::Groups
             && !owner.may_be_null
@@ -263,19 +268,23 @@ impl<'a> ReportDefinitions<'a> {
 
     /// All after the `[[source]]`.
     pub fn sections(&self, mark: Option<UnconfirmedMark>) -> String {
-        let tables: String = self.tables.iter().map(|table| self.table_section(table)).collect();
+        let why = "It may differ from the query; see `holdfast prove`.";
+        let line = (mark == Some(UnconfirmedMark::Rows)).then(|| setting("unconfirmed", "true".into(), why));
+        let line = line.as_deref().unwrap_or_default();
+        // The line goes to what the metric reads: the view, or else the only table.
+        let of_table = if self.view.is_some() { "" } else { line };
         [
-            tables,
-            self.view.clone().unwrap_or_default(),
+            self.tables.iter().map(|table| self.table_section(table, of_table)).collect(),
+            self.view.iter().map(|view| format!("{view}{line}")).collect(),
             self.metric(),
             self.money(),
-            self.measures(mark == Some(UnconfirmedMark::Measures)),
+            self.measures(),
             self.dashboard(mark.and_then(UnconfirmedMark::heading)),
         ]
         .concat()
     }
 
-    fn table_section(&self, table: &ReportInput<'_>) -> String {
+    fn table_section(&self, table: &ReportInput<'_>, more_settings: &str) -> String {
         let own = |name: &str| self.shape.scope.names.of(name).to_owned();
         let key: Vec<String> = table.key.iter().map(|name| own(name)).collect();
         let mut text = format!("\n[[table]]\nname = {}\nkey = {}\n", string(&table.name), list(&key));
@@ -285,7 +294,7 @@ impl<'a> ReportDefinitions<'a> {
             let value = format!("{{ table = {}, column = {} }}", string(parent), string(&own(column)));
             text.push_str(&setting("parent", value, "Its deletes cascade to this table."));
         }
-        text.push_str("\n[table.columns]\n");
+        text.extend([more_settings, "\n[table.columns]\n"]);
         for (SurveyedColumn { name, .. }, kind) in
             table.columns.iter().filter_map(|it| Some((it, it.kind.as_ref().ok()?)))
         {
@@ -334,7 +343,7 @@ impl<'a> ReportDefinitions<'a> {
         format!("\n[money]\n{column}amounts = {}\n", list(&self.rows.amounts))
     }
 
-    fn measures(&self, are_unconfirmed: bool) -> String {
+    fn measures(&self) -> String {
         let name_of =
             |aggregate: &KeptAggregate| format!("{}.{}", sql_name(&self.name), self.aggregate_name(aggregate));
         let mut text = String::new();
@@ -343,8 +352,6 @@ impl<'a> ReportDefinitions<'a> {
             text += &format!("\n[measure.{name}]\nvalue = {}\n", string(&value.formula.text(&name_of)));
             text.extend((name == "revenue").then(|| label(("Revenue", "销售额"))));
             text.extend((is_money && self.shape.currency.value.is_none()).then_some("format = \"money\"\n"));
-            let why = "It may differ from the query; see `holdfast prove`.";
-            text.extend(are_unconfirmed.then(|| setting("unconfirmed", "true".into(), why)));
         }
         text
     }

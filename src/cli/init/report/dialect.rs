@@ -25,6 +25,7 @@ use super::syntax::{
     text,
 };
 use super::{OwnNames, Report, json, padding, times, unchecked};
+use crate::init::survey::SourceType;
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
 const ANY_SCALE: i64 = 9;
@@ -35,6 +36,8 @@ struct Rewriter<'a> {
     remarks: &'a mut ReportRemarks,
     /// As in `RoundedQuotients`.
     rounded: Option<Expr>,
+    /// The part that is visited next is cast to a decimal, as PostgreSQL does it.
+    is_cast_to_decimal: bool,
 }
 
 /// Its names are still the database's.
@@ -42,7 +45,7 @@ pub fn rewritten(report: &Report, scope: &ReportScope<'_>, remarks: &mut ReportR
     let mut query = report.query.clone();
     remarks.differences.extend(unchecked::remark(report, scope));
     query
-        .visit(&mut Rewriter { scope, server: report.server, remarks, rounded: None })
+        .visit(&mut Rewriter { scope, server: report.server, remarks, rounded: None, is_cast_to_decimal: false })
         .break_value()
         .map_or(Ok(query), Err)
 }
@@ -129,12 +132,14 @@ impl Rewriter<'_> {
         let types = SourceTypes { scope: self.scope, server: self.server };
         types.refusal(expr).map_or(Ok(()), Err)?;
         self.remarks.differences.extend(types.remark(expr));
-        self.remarks.roundings.extend(types.rounding(expr));
+        self.remarks.differences.extend(types.float_remark(expr).filter(|_| !self.is_cast_to_decimal));
         let quotients = RoundedQuotients { scope: self.scope, server: self.server, rounded: self.rounded.as_ref() };
         self.remarks.differences.extend(quotients.remark(expr));
         // An argument is visited right after its call.
         if !matches!(expr, Expr::Nested(_)) {
             self.rounded = coarsely_rounded(expr).cloned();
+            self.is_cast_to_decimal = self.server == SourceKind::Postgres
+                && matches!(expr, Expr::Cast { data_type: DataType::Numeric(_) | DataType::Decimal(_), .. });
         }
         self.remarks.differences.extend(times::fraction_remark(expr, self.scope, self.server));
         self.remarks.clocks.visit(expr, self.scope);
@@ -267,21 +272,11 @@ impl Rewriter<'_> {
     }
 
     fn cast(&mut self, expr: &Expr, data_type: &DataType) -> Option<Expr> {
-        let decimal = |scale| DataType::Decimal(ExactNumberInfo::PrecisionAndScale(MAX_COLUMN_PRECISION.into(), scale));
         let is_whole = ValueKind::of_type(data_type).is_some_and(ValueKind::is_whole);
         let rounded = if is_whole { self.rounded_to_even(expr) } else { None };
         let expr = rounded.as_ref().unwrap_or(expr);
         let kind = match (data_type, ValueKind::of_type(data_type)) {
-            (DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None), _) => {
-                match self.scope.kind(expr) {
-                    Some(ValueKind::Decimal) => return Some(Expr::Nested(Box::new(bare(expr).clone()))),
-                    Some(ValueKind::Int | ValueKind::BigInt) => decimal(0),
-                    _ => {
-                        self.remarks.roundings.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
-                        decimal(ANY_SCALE)
-                    }
-                }
-            }
+            (DataType::Numeric(digits) | DataType::Decimal(digits), _) => return self.decimal_cast(expr, *digits),
             (DataType::Interval { .. }, _) => {
                 let value = Box::new(text(as_text(expr)?));
                 let (leading_field, leading_precision, last_field, fractional_seconds_precision) = Default::default();
@@ -304,6 +299,40 @@ impl Rewriter<'_> {
         };
         Some(cast(expr.clone(), kind))
     }
+
+    /// `None`: it stays as it is.
+    fn decimal_cast(&mut self, expr: &Expr, digits: ExactNumberInfo) -> Option<Expr> {
+        let is_real = self.scope.source_type(expr) == Some(SourceType::Real);
+        let of_real = is_real.then(|| call("real_digits", [expr.clone()]));
+        let kind = self.scope.kind(expr);
+        if digits != ExactNumberInfo::None {
+            if kind == Some(ValueKind::Double) && !is_real && !has_aggregate(expr) {
+                let remark = format!("the database rounds {expr} to 15 digits before it casts it; holdfast does not");
+                self.remarks.differences.push(remark);
+            }
+            return of_real.map(|digits_of| cast(digits_of, DataType::Decimal(digits)));
+        }
+        // A row with more digits cannot be computed, which its merchant's answers say.
+        let unrounded = |text| call("within_scale", [text, number(&ANY_SCALE.to_string())]);
+        let value = match (of_real, kind) {
+            (Some(text), _) => unrounded(text),
+            (_, Some(ValueKind::Decimal)) => return Some(Expr::Nested(Box::new(bare(expr).clone()))),
+            (_, Some(ValueKind::Int | ValueKind::BigInt)) => return Some(cast(expr.clone(), decimal(0))),
+            (_, Some(ValueKind::Text)) if !has_aggregate(expr) => unrounded(expr.clone()),
+            _ => {
+                let ReportRemarks { roundings, differences, .. } = &mut *self.remarks;
+                // The roundings of many rows add up.
+                let remarks = if has_aggregate(expr) { roundings } else { differences };
+                remarks.push(format!("{expr} is cast to {ANY_SCALE} digits after the point"));
+                expr.clone()
+            }
+        };
+        Some(cast(value, decimal(ANY_SCALE)))
+    }
+}
+
+fn decimal(scale: i64) -> DataType {
+    DataType::Decimal(ExactNumberInfo::PrecisionAndScale(MAX_COLUMN_PRECISION.into(), scale))
 }
 
 /// A list of names hides the types of columns that the query does not name itself.

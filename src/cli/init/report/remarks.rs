@@ -10,7 +10,7 @@ use super::clock_changes::ClockDependence;
 pub struct ReportRemarks {
     /// The figures equal the database's all the same.
     pub notes: Vec<String>,
-    /// Only the last digits of a figure may differ.
+    /// A total is rounded otherwise. Each of the query's own rows agrees to the cent.
     pub roundings: Vec<String>,
     pub differences: Vec<String>,
     pub clocks: ClockDependence,

@@ -90,10 +90,11 @@ impl SourceTypes<'_> {
         })
     }
 
-    /// Why the last digits of this part of the report may differ.
-    pub fn rounding(&self, expr: &Expr) -> Option<String> {
+    /// Names a column that the database computes with in fewer digits.
+    pub fn float_remark(&self, expr: &Expr) -> Option<String> {
         let (_, name) = as_column(expr).filter(|_| self.scope.source_type(expr) == Some(SourceType::Real))?;
-        Some(format!("'{}' is a float with 6 digits. holdfast uses doubles, so sums may differ", name.value))
+        let way_out = if self.server == SourceKind::Postgres { "; cast it to numeric" } else { "" };
+        Some(format!("'{}' is a float with 6 digits. holdfast uses doubles, so sums may differ{way_out}", name.value))
     }
 
     /// What else the user must know of it.

@@ -14,7 +14,7 @@ const TABLES: [(&str, &str); 3] = [
     (
         "orders",
         "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
-         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double season:year(4)",
+         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double season:year(4) sent_at:datetime",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
     ("rates", "id:int code:varchar(5)"),
@@ -41,7 +41,7 @@ fn read_table(name: &str) -> ReadTable {
                 charset: Some("utf8mb4".into()),
                 rules: None,
             },
-            name == "refunded",
+            ["refunded", "sent_at"].contains(&name),
         )
     };
     let columns: Vec<_> = TABLES.iter().find(|table| table.0 == name).unwrap().1.split(' ').map(column).collect();
@@ -101,6 +101,28 @@ fn a_report_over_one_table_becomes_a_metric_and_its_arithmetic_a_measure() {
             "!photo",
         ],
     );
+}
+
+#[test]
+fn a_cast_to_numeric_gives_the_digits_of_postgresql_or_is_named() {
+    let of = |amount: &str| format!("select seller_id, date(paid_at), {amount} from orders group by 1, 2");
+    assert_has(&of("sum((weight)::numeric * cents)"), &["within_scale(real_digits((weight)), 9)", "!unsure"]);
+    assert_has(&of("sum(weight::numeric(9,2))"), &["real_digits(weight)", "!within_scale", "!unsure"]);
+    assert_has(&of("sum(note::numeric)"), &["within_scale(note, 9)", "!is cast to 9"]);
+    assert_has(&of("sum((weight * 2)::numeric)"), &["unsure: 'weight' is a float"]);
+    assert_has(&of("sum(share::numeric)"), &["unsure: share is cast to 9 digits after the point\n"]);
+    assert_has(&of("sum(share::numeric(9,2))"), &["unsure: the database rounds share to 15 digits"]);
+}
+
+#[test]
+fn a_report_whose_time_may_be_null_becomes_a_view_which_says_when_it_is() {
+    let of = |condition: &str| {
+        format!("select seller_id, date(sent_at), sum(total) from orders where {condition} group by 1, 2")
+    };
+    assert_has(&of("status = 'paid'"), &["maintained = true"]);
+    assert_has(&of("status = 'paid' or sent_at is not null"), &["maintained = true"]);
+    assert_has(&of("status = 'paid' and sent_at is not null"), &["[[metric]]", "!maintained"]);
+    assert_has(&of("sent_at >= '2026-01-01'"), &["[[metric]]", "!maintained"]);
 }
 
 #[test]
@@ -254,7 +276,7 @@ fn a_comparison_that_postgresql_does_not_make_by_bytes_is_named() {
     assert_has(&sales_where("weight * 2 > 2"), &["unsure: weight * 2 > 2 compares a float with 6 digits"]);
     assert_has(
         "select seller_id, paid_at::date, sum(weight) from orders group by 1, 2",
-        &["(last digits)", "!compares"],
+        &["unsure: 'weight' is a float with 6 digits", "!(last digits)", "!compares"],
     );
     assert_has(&sales_where("extract(epoch from paid_at) > 2"), &["gives whole seconds"]);
     assert_has(&sales_where("note < 'm'"), &["orders note by its bytes"]);

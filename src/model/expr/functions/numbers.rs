@@ -15,6 +15,7 @@ use super::texts::MadeText;
 use super::{CallSite, Compiled, Declaration};
 use crate::expr::EvaluationError;
 use crate::expr::kernels::{overflow, pow10, scale_of};
+use crate::expr::literal::exact_number;
 use crate::expr::node::{ExprNode, Rounding, TypedExpr};
 use crate::expr::scalar::RowArguments;
 use crate::expr::scalar::ScalarKernel::{Columns, ToDouble, ToInt, ToText};
@@ -79,6 +80,18 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
         "a currency's smallest unit, by ISO 4217: 1 for `'JPY'`, and usually 0.01",
         Compile(minor_unit),
     ),
+    (
+        Own,
+        "real_digits(double) text",
+        "the six digits that PostgreSQL keeps when it casts a `real` to `numeric`: `12345.7` of 12345.67",
+        Row(ToText(|it| Ok(Some(real_digits(it.double(0)))))),
+    ),
+    (
+        Own,
+        "within_scale(text, int) text",
+        "the same number; an error if it has more digits after the point, where a cast would round",
+        Row(ToText(within_scale)),
+    ),
     (Both, "&(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) & it.int(1)))))),
     (Both, "|(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) | it.int(1)))))),
     (Both, "#(int, int) int", "", Row(ToInt(|it| Ok(Some(it.int(0) ^ it.int(1)))))),
@@ -93,6 +106,23 @@ pub(super) const FUNCTIONS: &[Declaration] = &[
 fn logarithm(it: &RowArguments<'_>) -> Result<Option<f64>, EvaluationError> {
     let (base, value) = (it.double(0), it.double(1));
     Ok((base > 0.0 && base != 1.0 && value > 0.0).then(|| value.log(base)))
+}
+
+fn real_digits(value: f64) -> String {
+    // A captured real has the shortest digits that mean it, but the database rounds the real itself.
+    format!("{:.5e}", value as f32).parse().unwrap_or(value).to_string()
+}
+
+fn within_scale(it: &RowArguments<'_>) -> Result<Option<String>, EvaluationError> {
+    let (text, most) = (it.text(0).trim(), it.int(1));
+    let fits = |(value, scale): (i128, i32)| match u32::try_from(i64::from(scale).saturating_sub(most).max(0)) {
+        Ok(surplus) => value == 0 || pow10(surplus).is_some_and(|unit| value % unit == 0),
+        Err(_) => false,
+    };
+    match exact_number(text).is_some_and(fits) {
+        true => Ok(Some(text.to_owned())),
+        false => Err(EvaluationError::invalid(text, &format!("number with at most {most} digits after the point"))),
+    }
 }
 
 fn places(it: &RowArguments<'_>) -> u32 {

@@ -90,6 +90,8 @@ pub struct World {
     pub slave_factor: u32,
     /// Also learnt by the next elected master: its own node.
     pub me: NodeName,
+    /// Also learnt by the next elected master. Processes that start from then on can be the store.
+    pub is_store_a_task: bool,
     /// Of the processes that start from now on. `None`: their release has no cluster version.
     pub offer: Option<VersionOffer>,
 }
@@ -128,6 +130,7 @@ impl World {
             sources: Vec::new(),
             slave_factor: 1,
             me: NodeName::new("m"),
+            is_store_a_task: false,
             offer: None,
         };
         world.elect();
@@ -154,7 +157,7 @@ impl World {
         self.term += 1;
         self.index += 1;
         let config = ControllerConfig {
-            is_store_a_task: false,
+            is_store_a_task: self.is_store_a_task,
             settings: self.settings.clone(),
             me: self.me.clone(),
             partitions: PARTITIONS,
@@ -182,7 +185,8 @@ impl World {
 
     pub fn start_with(&mut self, number: u8, ahead: Option<ClockReading>) {
         let boot = self.number();
-        let roles = [Role::Capture, Role::Gate, Role::Slave].into();
+        let store = self.is_store_a_task.then_some(Role::Store);
+        let roles = [Role::Capture, Role::Gate, Role::Slave].into_iter().chain(store).collect();
         let listen = Some(format!("n{number}:1"));
         let profile = NodeProfile { name: name(number), boot, roles, listen, http: None, host: None, weight: 100 };
         self.stop(number);

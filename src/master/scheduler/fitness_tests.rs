@@ -111,6 +111,33 @@ fn i16_all_gates_go_to_the_one_node_that_reaches_every_broker() {
 }
 
 #[test]
+fn i16_a_store_that_is_slow_for_all_others_gets_their_tasks_only_if_it_does_not_answer_at_all() {
+    let mq = |fails: bool| TierReport::further(Tier::Mq, "s3", fails.then(|| "timeout".to_owned()));
+    let mut world = World::new(1);
+    world.is_store_a_task = true;
+    world.elect();
+    for number in 0..3 {
+        world.start_with(number, ahead(0, 0));
+        world.pass(10_000);
+    }
+    assert_eq!(world.catalog.task(&Task::Store).unwrap().owner, Some(NodeName::new("n0")));
+    node(&mut world, 0).other_tiers = vec![mq(false)];
+    let others_fail = |world: &mut World, fails, ms| {
+        [1, 2].into_iter().for_each(|number| node(world, number).other_tiers = vec![mq(fails)]);
+        world.pass(ms);
+    };
+    others_fail(&mut world, false, 5_000);
+    let moves = world.moves;
+    for _ in 0..5 {
+        others_fail(&mut world, true, 4_000);
+        others_fail(&mut world, false, 1_000);
+    }
+    assert_eq!((world.moves, incident(&world)), (moves, ""));
+    others_fail(&mut world, true, 13_000);
+    assert!(incident(&world).contains("n1 cannot reach mq"), "{}", incident(&world));
+}
+
+#[test]
 fn i16_an_outage_of_the_tier_itself_moves_nothing() {
     let mut world = cluster(&[0, 0, 0]);
     let moves = world.moves;

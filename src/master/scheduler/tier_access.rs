@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::mode::{Mode, Tier};
 use holdfast_model::report::{Endpoint, LOG_BUCKET};
-use holdfast_model::task::NodeName;
+use holdfast_model::task::{NodeName, Task};
 
 use super::node_sessions::NodeSessions;
 use crate::catalog::ClusterCatalog;
@@ -15,6 +15,8 @@ use crate::catalog::ClusterCatalog;
 const FAILING_MS: i64 = 2_000;
 /// By then the others would have reconnected, too.
 const STEADY_MS: i64 = 5_000;
+/// A store that is only overloaded has answered by then, if late.
+const SILENT_STORE_MS: i64 = 10_000;
 /// Not cold: a slave's spool stands in for it, and the next owner could not read those files. Below, cold stands for the
 /// bucket of the log.
 const TIERS: [Tier; 4] = [Tier::Mq, Tier::Kv, Tier::Hot, Tier::Cache];
@@ -56,8 +58,8 @@ impl Access {
         self.failures_ms.is_some_and(|(first_ms, last_ms)| last_ms == now_ms && now_ms - first_ms >= FAILING_MS)
     }
 
-    fn fails_without_break(&self, now_ms: i64) -> bool {
-        self.unbroken_ms.is_some_and(|first_ms| now_ms - first_ms >= FAILING_MS)
+    fn fails_without_break(&self, now_ms: i64, least_ms: i64) -> bool {
+        self.unbroken_ms.is_some_and(|first_ms| now_ms - first_ms >= least_ms)
     }
 }
 
@@ -66,13 +68,16 @@ pub struct TierAccess(BTreeMap<(NodeName, Tier), Access>);
 
 impl TierAccess {
     pub fn update(&mut self, now_ms: i64, catalog: &ClusterCatalog, sessions: &NodeSessions) {
-        let before = std::mem::take(&mut self.0);
+        let (before, mut holders) = (std::mem::take(&mut self.0), BTreeSet::new());
+        let store = catalog.task(&Task::Store).and_then(|it| it.owner.as_ref());
         for (node, report, _) in sessions.reports(now_ms, catalog) {
             let uses = |tier| catalog.node(node).is_some_and(|it| it.profile.roles.iter().any(|role| role.uses(tier)));
             for said in
                 report.tiers.iter().filter(|it| TIERS.contains(&it.tier) && uses(it.tier) || it.kind == LOG_BUCKET)
             {
                 let key = (node.clone(), said.tier);
+                let writes_log = said.tier == Tier::Mq && store == Some(node);
+                holders.extend((said.holds || writes_log).then(|| key.clone()));
                 // A tier may have further reports.
                 let access = self.0.get(&key).or(before.get(&key)).copied().unwrap_or(Access::new(now_ms));
                 self.0.insert(key, access.observed(now_ms, said.trouble.is_some()));
@@ -80,13 +85,22 @@ impl TierAccess {
         }
         let working: BTreeSet<Tier> =
             self.0.iter().filter(|(_, it)| it.works(now_ms)).map(|((_, tier), _)| *tier).collect();
+        // A node reaches its own tiers without a network. If all others fail, it may be overloaded, and their tasks would add to that.
+        let is_only_at_home = |tier: &Tier| {
+            let others = || self.0.iter().filter(|(key, _)| key.1 == *tier && !holders.contains(*key));
+            others().count() > 1 && !others().any(|(_, access)| access.works(now_ms))
+        };
+        let only_at_home: BTreeSet<Tier> = working.iter().copied().filter(is_only_at_home).collect();
         for ((_, tier), access) in &mut self.0 {
             // mq counts even while it is degraded: one broken link leaves two of three machines without a broker each.
             let is_in_use = *tier == Tier::Mq || catalog.tier(*tier).mode == Mode::Normal;
             let works_for_others = working.contains(tier) && is_in_use;
-            // Only the store reports a slow bucket. So the others have no earlier failure that would count against them, too.
-            let fails =
-                if *tier == Tier::Cold { access.fails_without_break(now_ms) } else { access.keeps_failing(now_ms) };
+            let fails = match tier {
+                // Only the store reports a slow bucket. So the others have no earlier failure that would count against them, too.
+                Tier::Cold => access.fails_without_break(now_ms, FAILING_MS),
+                _ if only_at_home.contains(tier) => access.fails_without_break(now_ms, SILENT_STORE_MS),
+                _ => access.keeps_failing(now_ms),
+            };
             access.is_cut_off |= fails && works_for_others;
         }
     }

@@ -25,13 +25,14 @@ pub struct Coverage {
     /// For a relational plan: a hash of the windows of all its reads, and of the time as far as it uses it.
     pub last_us: i64,
     /// A hash of the keys, the limit, the offset, the rules of the time zone, the collation, a metric view's definition, and
-    /// the tables' `where` and inheritance.
+    /// the tables' `where`, inheritance and `unconfirmed`.
     pub selection: u64,
 }
 
-/// Tables without a `where` or inheritance leave it as it is.
+/// Tables without a `where`, inheritance or `unconfirmed` leave it as it is.
 fn with_row_choices<'a>(selection: u64, tables: impl Iterator<Item = &'a MetricTable>) -> u64 {
-    tables.map(|table| table.metric.table.row_choice).fold(selection, u64::wrapping_add)
+    let tables = tables.map(|table| &table.metric.table);
+    tables.flat_map(|table| [table.row_choice, table.is_unconfirmed.into()]).fold(selection, u64::wrapping_add)
 }
 
 impl Coverage {
@@ -98,4 +99,34 @@ pub fn first_window(table: &MetricTable, from_us: i64, calendar: &Calendar) -> i
     }
     let start = calendar.window_start(table.window, from_us);
     if start < from_us { calendar.window_end(table.window, start) } else { start }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use holdfast_model::work_limit::Unlimited;
+    use holdfast_rpc::caller::Caller;
+
+    use super::*;
+    use crate::serve::bound_query_service::BoundQuery;
+    use crate::settings::Settings;
+    use crate::sql::plan_cache::PlanCache;
+
+    #[test]
+    fn an_exact_answer_that_was_kept_does_not_stand_for_a_table_that_is_unconfirmed_now() {
+        let coverage = |unconfirmed: bool| {
+            let definitions = format!(
+                "[[table]]\nname = 't'\nkey = []\npartition_by = 'shop'\ntime = 'at'\nunconfirmed = {unconfirmed}\n\
+                 columns = {{ shop = 'int', at = 'timestamp' }}\n\
+                 [[metric]]\nname = 'm'\ntable = 't'\nselect = ['count(*) as n']\nwindows = ['day']"
+            );
+            let catalog = Arc::new(crate::fixture::catalog_of(&definitions, Calendar::utc()));
+            let prepared = PlanCache::new(catalog.clone(), &Settings::for_tests()).prepare("select sum(n) from m_day");
+            let query = BoundQuery::at(prepared.unwrap(), &catalog, &Caller::local(), 0, &Unlimited);
+            query.unwrap().coverage(&catalog).unwrap()
+        };
+        assert_eq!(coverage(false), coverage(false));
+        assert_ne!(coverage(false), coverage(true));
+    }
 }

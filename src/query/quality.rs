@@ -134,7 +134,7 @@ pub struct QueryScope<'a> {
     pub keys: Option<&'a [Key]>,
     /// Its rows are used key by key, so nobody misses those of no key.
     pub is_by_key: bool,
-    /// It reads a metric without a bound in time, so the rows that are in no window are missed.
+    /// It reads a metric or a measure without a bound in time, so the rows that are in no window are missed.
     pub is_of_all_windows: bool,
     /// The source table is marked so.
     pub is_unconfirmed: bool,

@@ -145,6 +145,15 @@ fn a_bad_row_casts_doubt_only_on_its_seller_one_without_a_seller_on_totals_and_p
     assert!(is_exact("select sum(total) from sold_day where window_start >= '2000-01-01'"));
     let untimed = client.query("select count(*) from lines where at is null").answer();
     assert!(untimed.exact && untimed.rows == [[json!(1)]], "{:?}", untimed.rows);
+    let of_rows = "[measure.of_rows]\nfrom = 'table.lines'\nvalue = 'sum(amount)'\n";
+    let ever =
+        "[[alert]]\nname = 'ever'\ninterval = '1s'\nquery = 'select shop from sold_day where shop = 3 group by shop'\n";
+    shop.edit_and_apply(&format!("{config}{of_rows}{ever}"));
+    assert!(!is_exact("select measure(of_rows) from measures_day where shop = 3"));
+    assert!(is_exact("select measure(of_rows) from measures_day where shop = 3 and window_start >= '2000-01-01'"));
+    eventually("an alert over all days is unknown", LONG, || {
+        shop.get("/api/v1/alerts").to_string().contains("view-rows-without-time")
+    });
     shop.database.sql("delete from shop.items where id = 90000");
     agrees(&shop, "2", "true");
 

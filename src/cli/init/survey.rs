@@ -102,6 +102,8 @@ pub enum SourceType {
     Printed,
     /// A float of 32 bits.
     Real,
+    /// MySQL's `double(m,d)`, which it compares to `d` digits.
+    FixedDouble,
     ZeroFilled,
     /// MySQL's `datetime` or `timestamp` with fractions of a second.
     Fractional,
@@ -131,6 +133,7 @@ impl SourceType {
             "time" => Self::TimeOfDay,
             "datetime" | "timestamp" if declared.sql_type.contains('(') => Self::Fractional,
             "float" => Self::Real,
+            "double" if declared.sql_type.contains('(') => Self::FixedDouble,
             "year" => Self::Year,
             _ if declared.sql_type.ends_with("zerofill") => Self::ZeroFilled,
             _ => Self::Plain,

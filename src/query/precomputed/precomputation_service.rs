@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use holdfast_model::block::Day;
+use holdfast_model::doubt::DoubtCode;
 use holdfast_model::id::Key;
 use holdfast_model::task::NodeName;
 use holdfast_rpc::caller::Caller;
@@ -83,7 +84,8 @@ impl Precomputation {
         let found = self.service.answer_uncounted(request, caller, self.service.deadline()).await;
         let (is_of_cold, lacks_parts) = match &found {
             Ok(QueryResult { quality, .. }) => {
-                (quality.served_by.contains(&ServedBy::Cold), !quality.unavailable.is_empty())
+                let lacks_parts = quality.unavailable.iter().any(|part| part.code != DoubtCode::Unconfirmed);
+                (quality.served_by.contains(&ServedBy::Cold), lacks_parts)
             }
             Err(QueryError::ColdUnavailable { .. }) => (true, true),
             Err(error) => (false, matches!(error, QueryError::QualityNotMet(_))),

@@ -83,6 +83,8 @@ pub struct BoundQuery {
     pub deadline: Instant,
     /// As in `QueryScope`.
     pub is_by_key: bool,
+    /// Measures put rows into windows, as metrics do.
+    pub is_of_measures: bool,
 }
 
 impl BoundQuery {
@@ -106,7 +108,18 @@ impl BoundQuery {
     }
 
     pub fn of(prepared: Arc<PreparedQuery>, CallerView { bound, cut, now_us, own_calendar, days }: CallerView) -> Self {
-        Self { prepared, bound, cut, now_us, own_calendar, days, lookups: None, is_by_key: false, deadline: instant() }
+        Self {
+            prepared,
+            bound,
+            cut,
+            now_us,
+            own_calendar,
+            days,
+            lookups: None,
+            is_by_key: false,
+            is_of_measures: false,
+            deadline: instant(),
+        }
     }
 
     pub fn coverage(&self, catalog: &Catalog) -> Option<Coverage> {
@@ -155,7 +168,7 @@ impl BoundQuery {
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
             is_by_key: self.is_by_key,
-            is_of_all_windows: !table.is_of_rows() && *windows_us == (i64::MIN..=i64::MAX),
+            is_of_all_windows: self.bound.scan.is_of_all_times && (self.is_of_measures || !table.is_of_rows()),
             is_unconfirmed: table.metric.table.is_unconfirmed,
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
             to_ms: end_us.saturating_add(999).div_euclid(1_000),

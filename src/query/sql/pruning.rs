@@ -68,6 +68,8 @@ pub struct Scan {
     pub windows_us: RangeInclusive<i64>,
     /// Is every window of these days asked for?
     pub whole_days: bool,
+    /// The query leaves out no time, though an alert's check may end its windows.
+    pub is_of_all_times: bool,
 }
 
 impl Scan {
@@ -86,6 +88,7 @@ impl Scan {
             through_us = calendar.day_start(days.end() + 1) - 1;
         }
         self.days = *days.start().max(self.days.start())..=*days.end().min(self.days.end());
+        self.is_of_all_times &= self.windows_us == (from_us..=through_us);
         self.windows_us = from_us..=through_us;
     }
 
@@ -318,7 +321,7 @@ impl Pruning {
         let begins_day = |at_us: i64| context.calendar.day_of(at_us) != context.calendar.day_of(at_us - 1);
         let whole_days = matches!(*windows_us.start(), i64::MIN) || begins_day(*windows_us.start());
         let whole_days = whole_days && (*windows_us.end() == i64::MAX || begins_day(*windows_us.end() + 1));
-        Ok(Scan { keys, days, windows_us, whole_days })
+        Ok(Scan { keys, days, windows_us, whole_days, is_of_all_times: self.bounds.is_empty() })
     }
 
     fn windows(&self, context: &EvaluationContext<'_>) -> Result<RangeInclusive<i64>, QueryError> {

@@ -7,7 +7,7 @@ use sqlparser::ast::{BinaryOperator, DataType, Expr, Value};
 
 use super::kinds::{MOST_ALIASES, ReportScope, ValueKind};
 use super::operands::{arguments_of, compared, equated, ordered, window_order};
-use super::syntax::{any_part, as_call, as_column, as_number, as_text, as_value, bare, is_constant};
+use super::syntax::{as_call, as_column, as_number, as_text, as_value, bare, is_constant};
 use crate::init::survey::SourceType;
 
 const OF_NUMBERS: [&str; 7] = ["sum", "avg", "abs", "round", "truncate", "mod", "sign"];
@@ -102,6 +102,9 @@ impl SourceTypes<'_> {
         if let Some((_, name)) = as_column(expr) {
             let difference = match self.scope.source_type(expr)? {
                 SourceType::Caseless => "a citext. holdfast tells upper from lower case in it, unless you use lower(…)",
+                SourceType::FixedDouble => {
+                    "a double with fixed digits. The database compares only those, and holdfast all"
+                }
                 SourceType::ZeroFilled => "a zerofill. holdfast makes texts of it without the leading zeros",
                 _ => return None,
             };
@@ -109,10 +112,6 @@ impl SourceTypes<'_> {
         }
         if let Some(column) = self.first_of(&equated(expr), SourceType::Printed) {
             return Some(format!("{expr} compares {column} as the text that the database prints, not by its value"));
-        }
-        let is_real = |part: &Expr| self.scope.source_type(part) == Some(SourceType::Real);
-        if [compared(expr), equated(expr)].concat().into_iter().any(|operand| any_part(operand, is_real)) {
-            return Some(format!("{expr} compares a float with 6 digits, and holdfast uses doubles"));
         }
         if self.server != SourceKind::Postgres {
             return self.uncollated_remark(expr);

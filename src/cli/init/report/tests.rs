@@ -14,7 +14,7 @@ const TABLES: [(&str, &str); 3] = [
     (
         "orders",
         "id:int seller_id:int status:varchar(9) total:decimal(9,2) cents:int paid_at:datetime photo:blob code:char(5) \
-         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double season:year(4) sent_at:datetime",
+         refunded:decimal(9,2) note:varchar(9) email:varchar(9) stage:enum('new','paid') token:varchar(36) cutoff:time span:time(3) weight:float seen_at:timestamp(3) share:double season:year(4) sent_at:datetime net:double(14,2)",
     ),
     ("items", "id:int order_id:int status:varchar(9) cents:bigint"),
     ("rates", "id:int code:varchar(5)"),
@@ -273,10 +273,16 @@ fn a_varchar_loses_its_trailing_spaces_beside_a_padded_text_or_is_named() {
 fn a_comparison_that_postgresql_does_not_make_by_bytes_is_named() {
     assert_has(&sales_where("email = 'a'"), &["'email' is a citext"]);
     assert_has(&sales_where("span = '10:00'"), &["as the text that the database prints"]);
-    assert_has(&sales_where("weight * 2 > 2"), &["unsure: weight * 2 > 2 compares a float with 6 digits"]);
+    assert_has(&sales_where("weight * 2 > 2"), &["unsure: 'weight' is a float with 6 digits"]);
+    assert_has(&sales_where("weight::numeric = total"), &["real_digits(weight)", "!unsure"]);
+    assert_has(&sales_where("net > total"), &["unsure: 'net' is a double with fixed digits"]);
+    for short in ["total::real", "total::float4", "total::float(10)", "0.1::real"] {
+        assert_has(&sales_where(&format!("{short} > 0")), &["unsure: holdfast computes these by its own rules"]);
+    }
+    assert_has(&sales_where("total::float > 0"), &["[[metric]]", "!unsure"]);
     assert_has(
         "select seller_id, paid_at::date, sum(weight) from orders group by 1, 2",
-        &["unsure: 'weight' is a float with 6 digits", "!(last digits)", "!compares"],
+        &["unsure: 'weight' is a float with 6 digits", "!(last digits)"],
     );
     assert_has(&sales_where("extract(epoch from paid_at) > 2"), &["gives whole seconds"]);
     assert_has(&sales_where("note < 'm'"), &["orders note by its bytes"]);

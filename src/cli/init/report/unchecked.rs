@@ -80,7 +80,8 @@ impl UncheckedParts<'_> {
 
     /// Each side has its own way to read and to print a value.
     fn is_checked_cast(&self, value: &Expr, to: &DataType) -> bool {
-        if matches!(to, DataType::Unsigned | DataType::UnsignedInteger) || self.may_lose_a_fraction(value, to) {
+        let is_unsigned = matches!(to, DataType::Unsigned | DataType::UnsignedInteger);
+        if is_unsigned || self.is_short_float(to) || self.may_lose_a_fraction(value, to) {
             return false;
         }
         match [self.scope.kind(value), ValueKind::of_type(to)] {
@@ -91,6 +92,15 @@ impl UncheckedParts<'_> {
             [Some(from), Some(to)] if from.is_number() && to.is_number() || from.is_time() && to.is_time() => true,
             [Some(from), Some(ValueKind::Text)] => from.is_whole() || from == ValueKind::Date,
             _ => matches!(to, DataType::JSON | DataType::JSONB | DataType::Binary(_)),
+        }
+    }
+
+    /// May it have fewer digits than a double, which holdfast takes instead?
+    fn is_short_float(&self, data_type: &DataType) -> bool {
+        match data_type.to_string().to_lowercase().as_str() {
+            "real" | "float4" => true,
+            "float" => self.server != SourceKind::Postgres,
+            name => name.starts_with("float(") || name.starts_with("double("),
         }
     }
 

@@ -126,6 +126,13 @@ fn a_report_whose_time_may_be_null_becomes_a_view_which_says_when_it_is() {
 }
 
 #[test]
+fn mysql_compares_rounded_doubles_to_their_digits_which_is_named() {
+    let is_named = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition)).contains("unsure:");
+    assert!(is_named("round(share, 2) + 0.1 >= total") && is_named("floor(share) + 0.1 + 0.2 = 0.3"));
+    assert!(!is_named("share + 0.1 >= total") && !is_named("round(total, 1) + 0.1 >= total"));
+}
+
+#[test]
 fn only_the_columns_that_a_report_reads_are_captured() {
     let text = defined(
         "select seller_id, paid_at, i.cents from orders o join items i on i.order_id = o.id where o.status = 'x'",

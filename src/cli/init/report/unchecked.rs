@@ -37,6 +37,8 @@ fn is_checked_field(field: &DateTimeField) -> bool {
 struct UncheckedParts<'a> {
     scope: &'a ReportScope<'a>,
     server: SourceKind,
+    /// Anywhere in the report.
+    rounds_a_double: bool,
 }
 
 impl UncheckedParts<'_> {
@@ -45,6 +47,7 @@ impl UncheckedParts<'_> {
         use Expr::*;
         match expr {
             _ if self.may_round_a_double(expr) || self.makes_a_text(expr) => Some(expr.to_string()),
+            _ if self.may_compare_few_digits(expr) => Some(expr.to_string()),
             Function(_) if within_day(expr).is_some() => None,
             Function(function) => {
                 let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
@@ -76,6 +79,12 @@ impl UncheckedParts<'_> {
             _ => false,
         };
         self.server == SourceKind::Postgres && may_differ
+    }
+
+    /// MySQL compares whatever is computed from a rounded double to those digits only.
+    fn may_compare_few_digits(&self, expr: &Expr) -> bool {
+        let is_double = |operand: &Expr| self.scope.kind(operand) == Some(ValueKind::Double);
+        self.server != SourceKind::Postgres && self.rounds_a_double && compared(expr).into_iter().any(is_double)
     }
 
     /// Each side has its own way to read and to print a value.
@@ -138,8 +147,22 @@ impl UncheckedParts<'_> {
     }
 }
 
+fn rounds_a_double(report: &Report, scope: &ReportScope<'_>) -> bool {
+    let found = visit_expressions(&report.query, |expr| {
+        let rounded = match expr {
+            Expr::Floor { expr, .. } | Expr::Ceil { expr, .. } => Some(&**expr),
+            _ => arguments_of(expr, &["round", "truncate", "floor", "ceil", "ceiling"]).first().copied(),
+        };
+        match rounded.is_some_and(|value| scope.kind(value) == Some(ValueKind::Double)) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    });
+    found.is_break()
+}
+
 pub fn remark(report: &Report, scope: &ReportScope<'_>) -> Option<String> {
-    let parts = UncheckedParts { scope, server: report.server };
+    let parts = UncheckedParts { scope, server: report.server, rounds_a_double: rounds_a_double(report, scope) };
     let mut names = BTreeSet::new();
     let _ = visit_expressions(&report.query, |expr| {
         names.extend(parts.name(expr));

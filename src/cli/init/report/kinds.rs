@@ -198,6 +198,9 @@ impl<'a> ReportScope<'a> {
             Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
                 ValueKind::of_type(data_type)
             }
+            Expr::Floor { expr, .. } | Expr::Ceil { expr, .. } => {
+                self.kind_within(expr, aliases).filter(|kind| *kind == ValueKind::Double)
+            }
             Expr::AtTimeZone { .. } => Some(ValueKind::Timestamp),
             Expr::BinaryOp { op: LongArrow | HashLongArrow | StringConcat, .. } => Some(ValueKind::Text),
             Expr::BinaryOp { left, op: Plus | Minus | Multiply | Divide | Modulo, right } => {
@@ -337,6 +340,7 @@ impl<'a> ReportScope<'a> {
             "sqrt" | "power" | "pow" | "exp" | "ln" | "log" => {
                 widest().map(|kind| if kind.is_whole() { ValueKind::Double } else { kind })
             }
+            "floor" | "ceil" | "ceiling" => widest().filter(|kind| *kind == ValueKind::Double),
             "date_part" => Some(ValueKind::Double),
             "lag" | "lead" | "first_value" | "last_value" => self.kind_within(call.arguments.first()?, aliases),
             "min" | "max" | "abs" | "coalesce" | "ifnull" | "nullif" | "greatest" | "least" => widest(),

@@ -1,10 +1,14 @@
 use arrow::array::{ArrayRef, Decimal128Array};
 use holdfast_model::batch::BatchTime;
+use holdfast_model::doubt::{Doubt, DoubtCode};
+use holdfast_model::id::Tip;
 use holdfast_model::position::Span;
 use holdfast_model::rows::unreadable;
+use holdfast_model::view_batch::{ViewBatchStep, ViewQuality};
 
 use super::*;
 use crate::sample::{self, Change};
+use crate::state::view_tables::ViewTables;
 use crate::state::{AggregateState, OffsetCoverage, ReplayContext};
 
 const STREAMS: [&str; 2] = ["db/one.orders", "db/two.orders"];
@@ -114,5 +118,31 @@ fn a_restored_log_leads_back_only_if_its_table_has_the_same_columns() {
         let now = Catalog::new(&[table], &[], owner.catalog.calendar().clone()).expect("checked definitions");
         owner.state.undo = std::mem::take(&mut owner.state.undo).restored(&now);
         assert_eq!(owner.rows_after(first), undone, "{amount}");
+    }
+}
+
+#[test]
+fn a_view_goes_back_past_rows_without_a_time_only_while_it_still_tells_of_them() {
+    let (owner, first) = Owner::new();
+    let table = owner.catalog.table("orders").expect("the sample's table");
+    let untimed = |keys: &[i64]| {
+        let keys = Vec::from_iter(keys.iter().map(|key| Key::int(*key)));
+        vec![Doubt::new(DoubtCode::ViewRowsWithoutTime, "orders").only_of(&keys)]
+    };
+    let other = vec![Doubt::new(DoubtCode::ViewUncomputable, "orders")];
+    let cases = [
+        (untimed(&[1]), untimed(&[1, 2]), true),
+        (untimed(&[1, 2]), untimed(&[1]), false),
+        (untimed(&[1]), Vec::new(), false),
+        (other.clone(), other, false),
+    ];
+    for (then, now, goes_back) in cases {
+        let (mut views, later) = (ViewTables::default(), Commit { position: Position(20), ..first });
+        for (commit, doubts) in [(first, &then), (later, &now)] {
+            let (digest, doubts) = (table.row_choice, doubts.clone());
+            let quality = ViewQuality { digest, as_of_ms: 0, commit: Some(commit), doubts };
+            views.advance(table, ViewBatchStep { start: Tip::default(), end: Tip::default(), quality }, None);
+        }
+        assert_eq!(views.back_to(table, first).is_some(), goes_back, "{then:?}, {now:?}");
     }
 }

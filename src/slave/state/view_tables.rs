@@ -33,8 +33,10 @@ struct ViewTable {
 
 #[derive(Debug, Clone, PartialEq)]
 struct UndoableStep {
-    /// The table showed this one before, without a doubt.
+    /// The table showed this one before, without a doubt other than `left_out`.
     before: Option<Commit>,
+    /// About rows without an owner or a time. They may last, and most answers do not have them.
+    left_out: Vec<Doubt>,
     rows: Option<EncodedRows>,
 }
 
@@ -46,8 +48,22 @@ impl UndoableStep {
 
 impl ViewTable {
     fn exact_commit(&self, table: &Table) -> Option<Commit> {
-        self.quality.commit.filter(|_| self.quality.doubts.is_empty() && self.quality.digest == table.row_choice)
+        let ViewQuality { commit, doubts, digest, .. } = &self.quality;
+        commit.filter(|_| doubts.iter().all(is_of_left_out_rows) && *digest == table.row_choice)
     }
+
+    /// An earlier state is shown with the doubts of the present.
+    fn still_has(&self, earlier: &Doubt) -> bool {
+        let covers = |now: &Doubt| match (&now.key_hashes, &earlier.key_hashes) {
+            (Some(now), Some(earlier)) => earlier.iter().all(|key| now.contains(key)),
+            (now, _) => now.is_none(),
+        };
+        self.quality.doubts.iter().any(|now| now.code == earlier.code && covers(now))
+    }
+}
+
+fn is_of_left_out_rows(doubt: &Doubt) -> bool {
+    matches!(doubt.code, DoubtCode::ViewRowsWithoutOwner | DoubtCode::ViewRowsWithoutTime)
 }
 
 impl ViewTables {
@@ -58,7 +74,8 @@ impl ViewTables {
     /// The step starts at the table's tip.
     pub fn advance(&mut self, table: &Table, step: ViewBatchStep, rows: Option<EncodedRows>) {
         let view = self.0.entry(table.name.clone()).or_default();
-        view.undoable.push_back(UndoableStep { before: view.exact_commit(table), rows });
+        let left_out = view.quality.doubts.iter().filter(|doubt| is_of_left_out_rows(doubt)).cloned().collect();
+        view.undoable.push_back(UndoableStep { before: view.exact_commit(table), left_out, rows });
         view.undoable.drain(..view.undoable.len().saturating_sub(UNDOABLE_STEPS));
         (view.tip, view.quality) = (step.end, step.quality);
     }
@@ -92,6 +109,9 @@ impl ViewTables {
             return Some(Vec::new());
         }
         let first = view.undoable.iter().rposition(|step| step.before.is_some_and(is_it))?;
+        if !view.undoable[first].left_out.iter().all(|doubt| view.still_has(doubt)) {
+            return None;
+        }
         let later = view.undoable.range(first..).filter_map(|step| step.rows.as_ref());
         later.map(|rows| Some(negated(&rows.decode(table).ok()?))).collect()
     }

@@ -29,6 +29,8 @@ pub struct ViewAnswer {
     pub is_exact: bool,
     /// `None`: a seller is deleted. A left join then makes other such rows than the plain query has.
     tells_of_rows_without_seller: Option<bool>,
+    /// Those of `exact_sellers` whose totals over all days are in doubt.
+    told_of_rows_without_time: Vec<i64>,
     pub as_of_ms: i64,
     pub commit: Option<Commit>,
 }
@@ -47,9 +49,13 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
     }
     waiting.iter().for_each(|waiting| rows.add(&waiting.decode(table).unwrap(), true));
     let is_of_totals = |doubt: &Doubt| doubt.code == DoubtCode::ViewRowsWithoutOwner;
+    // No answer over rows has it.
+    let is_of_all_days = |doubt: &Doubt| doubt.code == DoubtCode::ViewRowsWithoutTime;
+    let is_told =
+        |seller: &i64| record.missing.iter().any(|it| is_of_all_days(it) && it.concerns(Some(&[Key::int(*seller)])));
     let is_exact_for = |keys: Option<&[Key]>| {
         let doubts = record.missing.iter().filter(|doubt| doubt.table.is_empty() || *doubt.table == *view);
-        let mut doubts = doubts.filter(|doubt| keys.is_some() || !is_of_totals(doubt));
+        let mut doubts = doubts.filter(|doubt| !is_of_all_days(doubt) && (keys.is_some() || !is_of_totals(doubt)));
         record.missing_more == 0 && record.unavailable.is_empty() && !doubts.any(|doubt| doubt.concerns(keys))
     };
     let is_here = |key: &Key| key.partition(PARTITIONS) == partition && !cluster.deleted_keys.contains(key);
@@ -59,6 +65,7 @@ pub fn answer(cluster: &mut Cluster, partition: PartitionId, at: Option<Commit>)
         exact_sellers: (1..=SELLERS).filter(is_shown).collect(),
         is_exact: is_exact_for(None),
         tells_of_rows_without_seller: cluster.deleted_keys.is_empty().then(|| record.missing.iter().any(is_of_totals)),
+        told_of_rows_without_time: (1..=SELLERS).filter(is_shown).filter(is_told).collect(),
         as_of_ms: record.table_as_of_ms(view),
         commit: ShownCommits::of_table(&record, "db", view).filter(|it| it.whole_from.is_some()).map(|it| it.reached),
     })
@@ -163,6 +170,11 @@ fn compare(
             let (found, expected) = (shown.rows.of(seller), expected.rows.of(seller));
             ensure(found == expected, rule, || {
                 format!("seller {seller} has {found:?}, not {expected:?}, of {}", view.view.sql)
+            })?;
+            // The time is the first value.
+            let has_untimed = expected.iter().any(|(row, _)| row.starts_with(','));
+            ensure(!has_untimed || shown.told_of_rows_without_time.contains(&seller), rule, || {
+                format!("seller {seller} is not told of rows without a time: {}", view.view.sql)
             })?;
         }
     }

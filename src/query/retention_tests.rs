@@ -36,6 +36,13 @@ async fn ask(world: &World, select: &str, rest: &str) -> (i128, bool, bool) {
 }
 
 #[actix_web::test]
+async fn i1_a_total_of_all_kept_days_says_that_it_lacks_the_rows_without_a_time() {
+    let world = world("keep_days = 7", vec![Doubt::new(DoubtCode::ViewRowsWithoutTime, "orders")]).await;
+    assert_eq!(ask(&world, "sum(orders)", "").await, (8, false, true));
+    assert_eq!(ask(&world, "sum(orders)", "and window_start >= '2026-11-15'").await, (8, true, false));
+}
+
+#[actix_web::test]
 async fn i1_an_answer_ends_at_the_first_kept_day_and_is_exact_only_if_earlier_ones_were_not_asked_for() {
     // Today is 2026-11-22, so 2026-11-15 is kept.
     let world = world("keep_days = 7", Vec::new()).await;

@@ -83,8 +83,8 @@ pub struct BoundQuery {
     pub deadline: Instant,
     /// As in `QueryScope`.
     pub is_by_key: bool,
-    /// Measures put rows into windows, as metrics do.
-    pub is_of_measures: bool,
+    /// holdfast wrote or edited its SQL, as it does for measures. Those put rows into windows, as metrics do.
+    pub is_generated: bool,
 }
 
 impl BoundQuery {
@@ -117,7 +117,7 @@ impl BoundQuery {
             days,
             lookups: None,
             is_by_key: false,
-            is_of_measures: false,
+            is_generated: false,
             deadline: instant(),
         }
     }
@@ -168,7 +168,7 @@ impl BoundQuery {
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
             is_by_key: self.is_by_key,
-            is_of_all_windows: self.bound.scan.is_of_all_times && (self.is_of_measures || !table.is_of_rows()),
+            is_of_all_windows: !self.bound.scan.has_time_bound && (self.is_generated || !table.is_of_rows()),
             is_unconfirmed: table.metric.table.is_unconfirmed,
             from_ms: kept_us.max(*windows_us.start()).div_euclid(1_000),
             to_ms: end_us.saturating_add(999).div_euclid(1_000),

@@ -63,7 +63,7 @@ impl<'a> PlanReads<'a> {
         let (catalog, mut queries, mut notes) = (&thread.catalog, Vec::new(), Vec::new());
         let has_own_clocks =
             plan.scans().all(|it| it.table.metric.zone_by.is_some() || !it.table.metric.table.has_time());
-        let is_of_measures = thread.edits.is_some() || thread.built.is_some();
+        let is_generated = thread.edits.is_some() || thread.built.is_some();
         for scan in plan.scans() {
             budget.check()?;
             let read = PlannedRead::new(plan, scan, form, text, input)?;
@@ -74,7 +74,7 @@ impl<'a> PlanReads<'a> {
             if let Some(end_us) = thread.purpose.end_of_open_windows(&scan.table) {
                 query.bound.scan.close_before(end_us, catalog.calendar());
             }
-            queries.push(BoundQuery { deadline: thread.deadline, is_of_measures, ..query });
+            queries.push(BoundQuery { deadline: thread.deadline, is_generated, ..query });
         }
         let (results, held) = (HashMap::new(), budget.nothing());
         Ok(Self { thread, queries, has_own_clocks, results, held, shown: None, quality: None, notes })

@@ -83,13 +83,13 @@ fn plan(
         parameters::bind(text.written, &mut [])?;
         return Ok(PlannedText::Listing(rows));
     }
-    let is_of_measures = text.edits.is_some() || text.built.is_some();
+    let is_generated = text.edits.is_some() || text.built.is_some();
     let prepared = read_rights::shared_plan(plans.prepare_edited(text, limit), catalog, caller)?;
     let Some(prepared) = prepared.filter(|it| started.purpose.end_of_open_windows(&it.plan.table).is_none()) else {
         return Ok(PlannedText::Relational);
     };
     let query = BoundQuery::at(prepared, catalog, caller, started.now_ms, limit)?;
-    Ok(PlannedText::SingleTable(BoundQuery { deadline: started.deadline, is_of_measures, ..query }))
+    Ok(PlannedText::SingleTable(BoundQuery { deadline: started.deadline, is_generated, ..query }))
 }
 
 fn listing(

@@ -68,8 +68,8 @@ pub struct Scan {
     pub windows_us: RangeInclusive<i64>,
     /// Is every window of these days asked for?
     pub whole_days: bool,
-    /// The query leaves out no time, though an alert's check may end its windows.
-    pub is_of_all_times: bool,
+    /// The query's own conditions leave out some time. Retention and an alert's check may narrow its windows, too.
+    pub has_time_bound: bool,
 }
 
 impl Scan {
@@ -88,7 +88,6 @@ impl Scan {
             through_us = calendar.day_start(days.end() + 1) - 1;
         }
         self.days = *days.start().max(self.days.start())..=*days.end().min(self.days.end());
-        self.is_of_all_times &= self.windows_us == (from_us..=through_us);
         self.windows_us = from_us..=through_us;
     }
 
@@ -290,10 +289,12 @@ impl Pruning {
         let conditions = TimeConditions { conditions: &self.on_time, kind: time.data_type(), context };
         let has_untimed = || time.is_nullable() && self.bounds.is_empty() && conditions.may_match_without_time();
         if !self.on_time.is_empty() && !scan.is_empty() && !has_untimed() {
+            let before = scan.windows_us.clone();
             match conditions.narrow(&scan.days) {
                 Some(days) => scan.narrow(&days, context.calendar),
                 None => scan.windows_us = RangeInclusive::new(1, 0),
             }
+            scan.has_time_bound |= scan.windows_us != before;
         }
         Ok(scan)
     }
@@ -321,7 +322,7 @@ impl Pruning {
         let begins_day = |at_us: i64| context.calendar.day_of(at_us) != context.calendar.day_of(at_us - 1);
         let whole_days = matches!(*windows_us.start(), i64::MIN) || begins_day(*windows_us.start());
         let whole_days = whole_days && (*windows_us.end() == i64::MAX || begins_day(*windows_us.end() + 1));
-        Ok(Scan { keys, days, windows_us, whole_days, is_of_all_times: self.bounds.is_empty() })
+        Ok(Scan { keys, days, windows_us, whole_days, has_time_bound: !self.bounds.is_empty() })
     }
 
     fn windows(&self, context: &EvaluationContext<'_>) -> Result<RangeInclusive<i64>, QueryError> {

@@ -321,7 +321,8 @@ impl Quality {
             }
         }
         if scope.is_unconfirmed {
-            let (code, table) = (DoubtCode::Unconfirmed, scope.metric_table);
+            let code = DoubtCode::Unconfirmed;
+            let table = scope.metric_table;
             let reason = FailureReason::own(code.cause());
             unavailable.add(UnavailablePart::new(code, table, reason, NamedData::table(table)), None);
         }

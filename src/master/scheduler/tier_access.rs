@@ -68,7 +68,8 @@ pub struct TierAccess(BTreeMap<(NodeName, Tier), Access>);
 
 impl TierAccess {
     pub fn update(&mut self, now_ms: i64, catalog: &ClusterCatalog, sessions: &NodeSessions) {
-        let (before, mut holders) = (std::mem::take(&mut self.0), BTreeSet::new());
+        let before = std::mem::take(&mut self.0);
+        let mut holders = BTreeSet::new();
         let store = catalog.task(&Task::Store).and_then(|it| it.owner.as_ref());
         for (node, report, _) in sessions.reports(now_ms, catalog) {
             let uses = |tier| catalog.node(node).is_some_and(|it| it.profile.roles.iter().any(|role| role.uses(tier)));
@@ -86,11 +87,11 @@ impl TierAccess {
         let working: BTreeSet<Tier> =
             self.0.iter().filter(|(_, it)| it.works(now_ms)).map(|((_, tier), _)| *tier).collect();
         // A node reaches its own tiers without a network. If all others fail, it may be overloaded, and their tasks would add to that.
-        let is_only_at_home = |tier: &Tier| {
+        let is_only_local = |tier: &Tier| {
             let others = || self.0.iter().filter(|(key, _)| key.1 == *tier && !holders.contains(*key));
             others().count() > 1 && !others().any(|(_, access)| access.works(now_ms))
         };
-        let only_at_home: BTreeSet<Tier> = working.iter().copied().filter(is_only_at_home).collect();
+        let only_local: BTreeSet<Tier> = working.iter().copied().filter(is_only_local).collect();
         for ((_, tier), access) in &mut self.0 {
             // mq counts even while it is degraded: one broken link leaves two of three machines without a broker each.
             let is_in_use = *tier == Tier::Mq || catalog.tier(*tier).mode == Mode::Normal;
@@ -98,7 +99,7 @@ impl TierAccess {
             let fails = match tier {
                 // Only the store reports a slow bucket. So the others have no earlier failure that would count against them, too.
                 Tier::Cold => access.fails_without_break(now_ms, FAILING_MS),
-                _ if only_at_home.contains(tier) => access.fails_without_break(now_ms, SILENT_STORE_MS),
+                _ if only_local.contains(tier) => access.fails_without_break(now_ms, SILENT_STORE_MS),
                 _ => access.keeps_failing(now_ms),
             };
             access.is_cut_off |= fails && works_for_others;

@@ -123,7 +123,8 @@ impl ChangeFlow<'_> {
         let table = &self.dataflow.view.table;
         let mut columns = table.columns.iter().map(|it| self.stored(it, &mut changes)).collect::<Result<Vec<_>>>()?;
         let owners = columns[table.partition_by].clone();
-        let (times, partitions) = (table.has_time().then(|| &columns[table.time]), self.owed.shares().len() as u16);
+        let times = table.has_time().then(|| &columns[table.time]);
+        let partitions = self.owed.shares().len() as u16;
         for (row, mark) in changes.marks.iter().enumerate() {
             if mark.is_tainted {
                 self.left_out.add_tainted(Some(&owners), row, mark.weight);

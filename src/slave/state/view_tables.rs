@@ -47,7 +47,7 @@ impl UndoableStep {
 }
 
 impl ViewTable {
-    fn exact_commit(&self, table: &Table) -> Option<Commit> {
+    fn showable_commit(&self, table: &Table) -> Option<Commit> {
         let ViewQuality { commit, doubts, digest, .. } = &self.quality;
         commit.filter(|_| doubts.iter().all(is_of_left_out_rows) && *digest == table.row_choice)
     }
@@ -75,7 +75,7 @@ impl ViewTables {
     pub fn advance(&mut self, table: &Table, step: ViewBatchStep, rows: Option<EncodedRows>) {
         let view = self.0.entry(table.name.clone()).or_default();
         let left_out = view.quality.doubts.iter().filter(|doubt| is_of_left_out_rows(doubt)).cloned().collect();
-        view.undoable.push_back(UndoableStep { before: view.exact_commit(table), left_out, rows });
+        view.undoable.push_back(UndoableStep { before: view.showable_commit(table), left_out, rows });
         view.undoable.drain(..view.undoable.len().saturating_sub(UNDOABLE_STEPS));
         (view.tip, view.quality) = (step.end, step.quality);
     }
@@ -105,7 +105,7 @@ impl ViewTables {
     pub fn back_to(&self, table: &Table, commit: Commit) -> Option<Vec<RecordBatch>> {
         let view = self.0.get(&table.name)?;
         let is_it = |other: Commit| (other.timeline, other.position) == (commit.timeline, commit.position);
-        if view.exact_commit(table).is_some_and(is_it) {
+        if view.showable_commit(table).is_some_and(is_it) {
             return Some(Vec::new());
         }
         let first = view.undoable.iter().rposition(|step| step.before.is_some_and(is_it))?;

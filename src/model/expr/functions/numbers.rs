@@ -114,12 +114,13 @@ fn real_digits(value: f64) -> String {
 }
 
 fn within_scale(it: &RowArguments<'_>) -> Result<Option<String>, EvaluationError> {
-    let (text, most) = (it.text(0).trim(), it.int(1));
-    let fits = |(value, scale): (i128, i32)| match u32::try_from(i64::from(scale).saturating_sub(most).max(0)) {
+    let text = it.text(0).trim();
+    let most = it.int(1);
+    let fits = |value: i128, scale: i32| match u32::try_from(i64::from(scale).saturating_sub(most).max(0)) {
         Ok(surplus) => value == 0 || pow10(surplus).is_some_and(|unit| value % unit == 0),
         Err(_) => false,
     };
-    match exact_number(text).is_some_and(fits) {
+    match exact_number(text).is_some_and(|(value, scale)| fits(value, scale)) {
         true => Ok(Some(text.to_owned())),
         false => Err(EvaluationError::invalid(text, &format!("number with at most {most} digits after the point"))),
     }

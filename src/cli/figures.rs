@@ -122,7 +122,7 @@ fn doubt(doubt: &Doubt) -> String {
         "currencies" => "amounts in different currencies are added up",
         "clocks" => "some days go by another time zone; give the merchant's with --timezone, and its metrics zone_by",
         "ambiguous" => "the measure's definition can be read in two ways; see `holdfast config check`",
-        "unconfirmed" => "a table or a view is marked unconfirmed; see `holdfast doubts unconfirmed`",
+        "unconfirmed" => "a view is marked unconfirmed; see `holdfast doubts unconfirmed`",
         other => other,
     };
     let end =

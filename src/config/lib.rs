@@ -285,8 +285,9 @@ const MOST_PARTITIONS: u16 = 4096;
 /// Also sets the tables of the maintained views.
 fn check(config: &mut Config) -> Result<Catalog, Mistake> {
     check_settings(config)?;
-    if let Some(index) = config.tables.iter().position(TableConfig::is_of_view) {
-        let error = SchemaError::new(&config.tables[index].name, "view_digest", "there is no such key".into());
+    if let Some(table) = config.tables.iter().find(|table| table.is_of_view() || table.unconfirmed) {
+        let key = if table.is_of_view() { "view_digest" } else { "unconfirmed" };
+        let error = SchemaError::new(&table.name, key, "there is no such key".into());
         return Err(definition_mistake(config, CatalogError::Table(error)));
     }
     let is_of_view =

@@ -316,7 +316,6 @@ pub fn needs_version_6(text: &str) -> bool {
     let is_new = |measure: &MeasureConfig| measure.needs_version_6() || !measure.from.as_deref().is_none_or(has_time);
     !set.money.minor_units.is_empty()
         || set.views.iter().any(|view| view.maintained)
-        || set.tables.iter().any(|table| table.unconfirmed)
         || !set.money.factors.is_empty()
         || set.measures.values().any(is_new)
         || set.dashboards.iter().flat_map(|it| &it.tiles).any(|tile| tile.needs_version_6(has_time))

@@ -45,7 +45,7 @@ pub struct TableConfig {
     /// The first day whose rows are captured. Those of earlier days are loaded from exports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured_from: Option<String>,
-    /// Its figures may differ from the query that they were made from, so no answer over it is exact.
+    /// It holds the rows of a view that is marked so, or that reads such a view. No file has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unconfirmed: bool,
     /// It holds the rows of a maintained view, whose definition has this digest. No file has it.

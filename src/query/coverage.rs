@@ -114,7 +114,7 @@ mod tests {
     use crate::sql::plan_cache::PlanCache;
 
     #[test]
-    fn an_exact_answer_that_was_kept_does_not_stand_for_a_table_that_is_unconfirmed_now() {
+    fn an_exact_answer_that_was_kept_does_not_stand_for_a_views_table_that_is_unconfirmed_now() {
         let coverage = |unconfirmed: bool| {
             let definitions = format!(
                 "[[table]]\nname = 't'\nkey = []\npartition_by = 'shop'\ntime = 'at'\nunconfirmed = {unconfirmed}\n\

@@ -229,8 +229,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
             .iter()
             .map(|it| (it.name.clone(), it.columns.iter().map(|it| &it.name).collect()))
             .collect();
-        let kept_by = if definitions.view.is_some() { "the maintained view" } else { "the metric" };
-        let roles = report_tables::summary(shape, &captured, &format!("{kept_by} '{}'", definitions.name));
+        let roles = report_tables::summary(shape, &captured, &definitions.name);
         let (wrote, remarks) = (init.wrote(), init.remarks(&draft));
         let next = init.next_with(&draft, &loaded, self.access.export(), vec![self.prove_command(&definitions)]);
         init.say(&format!("{wrote}\n{roles}{remarks}{}{shown}{}{next}", rights(&grants), unconfirmed.lines()))?;

@@ -124,7 +124,7 @@ pub async fn trial(
 }
 
 /// What was made of each column, and what is captured.
-pub fn summary(shape: &ReportShape<'_>, tables: &[(String, Vec<&String>)], kept_by: &str) -> String {
+pub fn summary(shape: &ReportShape<'_>, tables: &[(String, Vec<&String>)], view: &str) -> String {
     let line = |what: &str, value: &str, why: &str| format!("  {what:9} {value}  ({why})\n");
     let name = |column: Option<usize>| column.map_or("none", |column| &shape.columns[column].written);
     let mut text = line("merchant", name(shape.seller.value), &shape.seller.reason);
@@ -132,5 +132,5 @@ pub fn summary(shape: &ReportShape<'_>, tables: &[(String, Vec<&String>)], kept_
     text += &line("amount", name(Some(shape.values[0].column)), &shape.amount_reason);
     text += &line("currency", name(shape.currency.value), &shape.currency.reason);
     text.extend(tables.iter().map(|(table, columns)| format!("  {:9} {table}: {}\n", "captured", listed(columns))));
-    text + &format!("  {:9} {kept_by}\n", "kept by")
+    text + &format!("  {:9} the maintained view '{view}'\n", "kept by")
 }

@@ -14,7 +14,7 @@ const MAY_DIFFER: Wording =
 pub enum UnconfirmedMark {
     /// Of the dashboard. Its answers stay exact.
     Heading(Wording),
-    /// `unconfirmed = true` on the table or view of the sales, so that no answer over them is exact.
+    /// `unconfirmed = true` on the view of the sales, so that no answer over them is exact.
     Rows,
 }
 

@@ -100,7 +100,7 @@ codes! {
         "a row was inserted that may count as archived already, and the table is not verified yet",
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
     OldRowAmbiguous "old-row-ambiguous":
-        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed",
+        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed, or while holdfast could not follow its log",
         "Give such rows their archived key, time and merchant, run `holdfast verify`, and change them back. \
          Then, or if there are none, run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":
@@ -271,7 +271,7 @@ codes! {
         "a measure's definition can be read in two ways",
         "`holdfast config check` names its line, and what to add.";
     Unconfirmed "unconfirmed":
-        "its table or view is marked `unconfirmed`: the figures may differ from the query that they were made from",
+        "its view is marked `unconfirmed`: the figures may differ from the query that they were made from",
         "Compare them with `holdfast prove`. If the difference that `init` has named cannot affect your rows, remove that line from the configuration.";
     SummedMeasure "summed-measure":
         "the query sums values of a measure that does not add up, such as a ratio or a distinct count",

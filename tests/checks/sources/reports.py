@@ -48,8 +48,8 @@ OF_BOTH = [
         ["maintained = true", 'partition_by = "sellerId"', "!secret_key", "!rebate", "[measure.orders]"],
     ),
     Report(
-        "select seller_id, paid_on, sum(amount) from payouts where amount > 2 and paid_on is not null group by 1, 2",
-        ["!maintained", 'where = "amount > 2 and paid_on is not null"'],
+        "select seller_id, paid_on, sum(amount) from payouts where amount > 2 group by 1, 2",
+        ["maintained = true"],
     ),
     # An empty text is a seller, and null is none.
     Report(
@@ -256,6 +256,26 @@ def check_doubts(shop: Marketplace, binary: str, file: Path) -> None:
             raise FailureError(f"the metric below the measures is exact: {below.stdout}{below.stderr}")
 
 
+def check_lost_time(shop: Marketplace, binary: str, file: Path) -> None:
+    """A time that was declared `not null` is missing later."""
+    shop.database.sql("create table tips (seller_id int not null, given_on date not null, amount int)")
+    if shop.is_postgres:
+        shop.database.sql("alter table tips replica identity full", "alter publication holdfast add table tips")
+        shop.database.sql("grant select on tips to holdfast")
+    shop.database.sql("insert into tips values (1, '2026-11-02', 10)")
+    file.write_text("select seller_id, given_on, sum(amount) from tips group by 1, 2")
+    with shop.running(binary, "--sql", file) as (holdfast, _):
+        prove(holdfast, file, 0)
+        change = "alter given_on drop not null" if shop.is_postgres else "modify given_on date"
+        shop.database.sql(f"alter table tips {change}", "insert into tips values (1, null, 90)")
+
+        def trouble() -> str | None:
+            total = holdfast.run("query", "select sum(total_value) from sales_day")
+            return None if "view-rows-without-time" in total.stdout + total.stderr else total.stdout + total.stderr
+
+        holdfast.wait("a doubt about the total of all days", trouble)
+
+
 def check_zone(shop: Marketplace, binary: str, file: Path) -> None:
     """Another zone of the database's sessions is told in every season."""
     if shop.is_postgres:
@@ -307,6 +327,7 @@ def main() -> None:
             check_guess(shop, options.binary, file)
             check_warnings(shop, options.binary, file)
             check_doubts(shop, options.binary, file)
+            check_lost_time(shop, options.binary, file)
             check_zone(shop, options.binary, file)
     print("all reports equal the database")
 

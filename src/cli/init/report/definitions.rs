@@ -1,4 +1,6 @@
-//! Writes the simplest definitions that give a report: a metric on its one table if that will do, and else a maintained view. Pure.
+//! Writes the definitions that give a report: its tables, a maintained view, and a metric over that. Pure.
+//!
+//! A report over one table gets a view, too. Only a view says so if a sale has no time, and any `not null` can be dropped later.
 //!
 //! Invariant: a table has its key, and the columns that the report cannot do without. The planner decides which those are.
 
@@ -8,16 +10,15 @@ use std::ops::ControlFlow;
 use holdfast_capture::source_settings::SourceKind;
 use holdfast_model::schema::ColumnType;
 use sqlparser::ast::{
-    BinaryOperator, CaseWhen, Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, TableFactor, Visit, Visitor,
+    BinaryOperator, CaseWhen, Expr, GroupByExpr, Ident, Query, SelectItem, Visit, Visitor,
     helpers::attached_token::AttachedToken,
 };
 
-use super::dialect::{metric_text, query_text};
+use super::dialect::query_text;
 use super::formula::KeptAggregate;
 use super::kinds::ValueKind;
-use super::nulls::excludes_null;
 use super::shape::{ReportShape, RowsForm, place_name, within_day};
-use super::syntax::{any_part, as_call, as_column, bare, first_select, number};
+use super::syntax::{as_column, bare, first_select, number};
 use super::{ReadTable, dialect_of};
 use crate::init::collation::CollatedColumn;
 use crate::init::dashboard::{Wording, label, merchant_wording, overview};
@@ -38,18 +39,15 @@ pub struct ReportInput<'a> {
     pub columns: Vec<&'a SurveyedColumn>,
     key: Vec<&'a str>,
     owner: Option<&'a str>,
-    time: Option<&'a str>,
     /// Its table, and the column that names its row.
     parent: Option<(String, &'a str)>,
 }
 
-/// What the metric is made of. Each is SQL over the rows of its table.
+/// What the metric is made of. Each is SQL over the view's rows.
 #[derive(Clone)]
 struct MetricRows {
-    table: String,
     owner: String,
     has_hours: bool,
-    filter: Option<String>,
     /// For each aggregate.
     calls: Vec<String>,
     /// The columns that are money.
@@ -63,7 +61,7 @@ pub struct ReportDefinitions<'a> {
     /// Of the metric, and of the view.
     pub name: String,
     /// Its `[[view]]`.
-    pub view: Option<String>,
+    view: String,
     aggregates: Vec<&'a KeptAggregate>,
     rows: MetricRows,
 }
@@ -81,23 +79,6 @@ impl Visitor for NameSearch {
         self.names.insert(name.value.to_lowercase());
         ControlFlow::Continue(())
     }
-}
-
-/// Does it mean the same in a metric as in either database?
-fn suits_metric(expr: &Expr) -> bool {
-    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Minus, Multiply, NotEq, Or, Plus};
-    !any_part(expr, |part| match part {
-        Expr::BinaryOp { op, .. } => {
-            !matches!(op, Plus | Minus | Multiply | Eq | NotEq | Lt | LtEq | Gt | GtEq | And | Or)
-        }
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_) | Expr::Nested(_) | Expr::Case { .. } => {
-            false
-        }
-        Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::InList { .. } | Expr::Between { .. } | Expr::UnaryOp { .. } => {
-            false
-        }
-        _ => as_call(part).is_none_or(|call| call.name != "coalesce"),
-    })
 }
 
 /// With its filter within.
@@ -123,77 +104,14 @@ impl<'a> ReportDefinitions<'a> {
         let tables = named_tables(shape)?;
         let name = unique("sales", |name| tables.iter().any(|table| table.name.eq_ignore_ascii_case(name)));
         let (view, rows) = view_of(shape, &name, &aggregates)?;
-        let ownerless = Self { shape, tables, name, view: Some(view), aggregates, rows };
-        let simpler = [
-            ownerless.without_view(),
-            ownerless.with_owner().map(Self::with_parents),
-            Some(ownerless.clone().with_parents()),
-        ];
-        let mut found = match simpler.into_iter().flatten().find(|simpler| check(simpler).is_ok()) {
-            Some(simpler) => simpler,
+        let ownerless = Self { shape, tables, name, view, aggregates, rows };
+        let better = [ownerless.with_owner().map(Self::with_parents), Some(ownerless.clone().with_parents())];
+        let mut found = match better.into_iter().flatten().find(|better| check(better).is_ok()) {
+            Some(better) => better,
             None => check(&ownerless).map(|()| ownerless).map_err(|reason| reason + &unreadable(shape))?,
         };
         found.drop_unused_columns(check);
         Ok(found)
-    }
-
-    fn without_view(&self) -> Option<Self> {
-        let (shape, mut table) = (self.shape, self.tables[0].clone());
-        let Query { with: None, body, .. } = &shape.query else { return None };
-        let SetExpr::Select(select) = &**body else { return None };
-        let is_one_table = matches!(&select.from[..], [only] if only.joins.is_empty() && matches!(only.relation, TableFactor::Table { .. }));
-        let column = |expr: &Expr| shape.scope.column(expr).map(|found| found.column);
-        let time = &shape.columns[shape.time.value].expr;
-        let (owner, time) =
-            (column(&shape.columns[shape.seller.value?].expr)?, column(within_day(time).unwrap_or(time))?);
-        let is_itself = |at: usize| {
-            column(&shape.columns[at].expr).is_some_and(|it| shape.scope.names.of(&it.name) == shape.columns[at].name)
-        };
-        let of_rows = |aggregate: &&KeptAggregate| match shape.form {
-            RowsForm::Sales => Some(shape.columns[shape.values[0].column].expr.clone()),
-            RowsForm::Ungrouped | RowsForm::Groups => argument_of(aggregate),
-        };
-        let arguments: Vec<_> = self.aggregates.iter().map(of_rows).collect();
-        // Beside a currency, a factor could be an exchange rate.
-        let has_clear_money =
-            shape.currency.value.is_none() || arguments.iter().flatten().all(|it| as_column(it).is_some());
-        // Only a view says so if it has rows without an owner or a time.
-        let is_time = |part: &Expr| column(within_day(part).unwrap_or(part)).is_some_and(|it| it.name == time.name);
-        let has_time = !time.may_be_null || select.selection.as_ref().is_some_and(|it| excludes_null(it, &is_time));
-        let fits = is_one_table
-            && has_time
-            && select.distinct.is_none()
-            && shape.form != RowsForm::Groups
-            && !owner.may_be_null
-            && has_clear_money;
-        if !fits
-            || !shape.groups().chain(shape.seller.value).all(is_itself)
-            || !arguments.iter().flatten().chain(&select.selection).all(suits_metric)
-        {
-            return None;
-        }
-        (table.owner, table.time) = (Some(owner.name.as_str()), Some(time.name.as_str()));
-        let text = |expr: &Expr| metric_text(expr, &shape.scope.names);
-        let amounts = self.money_arguments().filter_map(|at| shape.scope.column(arguments[at].as_ref()?));
-        let rows = MetricRows {
-            table: table.name.clone(),
-            has_hours: time.kind == Ok(ColumnType::Timestamp),
-            filter: select.selection.as_ref().map(text),
-            calls: self
-                .aggregates
-                .iter()
-                .zip(&arguments)
-                .map(|(it, argument)| call_text(it, argument.as_ref().map(text)))
-                .collect(),
-            amounts: amounts.map(|found| shape.scope.names.of(&found.column.name).to_owned()).collect(),
-            ..self.rows.clone()
-        };
-        Some(Self { tables: vec![table], view: None, rows, ..self.clone() })
-    }
-
-    /// The places of the aggregates that are money.
-    fn money_arguments(&self) -> impl Iterator<Item = usize> {
-        money_aggregates(self.shape, &self.aggregates).into_iter()
     }
 
     /// Then `delete-key` reaches that table, too.
@@ -270,12 +188,10 @@ impl<'a> ReportDefinitions<'a> {
     pub fn sections(&self, mark: Option<UnconfirmedMark>) -> String {
         let why = "It may differ from the query; see `holdfast prove`.";
         let line = (mark == Some(UnconfirmedMark::Rows)).then(|| setting("unconfirmed", "true".into(), why));
-        let line = line.as_deref().unwrap_or_default();
-        // The line goes to what the metric reads: the view, or else the only table.
-        let of_table = if self.view.is_some() { "" } else { line };
         [
-            self.tables.iter().map(|table| self.table_section(table, of_table)).collect(),
-            self.view.iter().map(|view| format!("{view}{line}")).collect(),
+            self.tables.iter().map(|table| self.table_section(table)).collect(),
+            self.view.clone(),
+            line.unwrap_or_default(),
             self.metric(),
             self.money(),
             self.measures(),
@@ -284,17 +200,16 @@ impl<'a> ReportDefinitions<'a> {
         .concat()
     }
 
-    fn table_section(&self, table: &ReportInput<'_>, more_settings: &str) -> String {
+    fn table_section(&self, table: &ReportInput<'_>) -> String {
         let own = |name: &str| self.shape.scope.names.of(name).to_owned();
         let key: Vec<String> = table.key.iter().map(|name| own(name)).collect();
         let mut text = format!("\n[[table]]\nname = {}\nkey = {}\n", string(&table.name), list(&key));
         text.extend(table.owner.map(|owner| format!("partition_by = {}\n", string(&own(owner)))));
-        text.extend(table.time.map(|time| format!("time = {}\n", string(&own(time)))));
         if let Some((parent, column)) = &table.parent {
             let value = format!("{{ table = {}, column = {} }}", string(parent), string(&own(column)));
             text.push_str(&setting("parent", value, "Its deletes cascade to this table."));
         }
-        text.extend([more_settings, "\n[table.columns]\n"]);
+        text.push_str("\n[table.columns]\n");
         for (SurveyedColumn { name, .. }, kind) in
             table.columns.iter().filter_map(|it| Some((it, it.kind.as_ref().ok()?)))
         {
@@ -315,7 +230,7 @@ impl<'a> ReportDefinitions<'a> {
     }
 
     fn metric(&self) -> String {
-        let MetricRows { table, has_hours, filter, calls, .. } = &self.rows;
+        let MetricRows { has_hours, calls, .. } = &self.rows;
         let select: Vec<_> = calls
             .iter()
             .zip(&self.aggregates)
@@ -323,10 +238,11 @@ impl<'a> ReportDefinitions<'a> {
             .collect();
         let groups: Vec<&String> = self.shape.groups().map(|at| &self.shape.columns[at].name).collect();
         let windows: &[&str] = if *has_hours { &["hour", "day"] } else { &["day"] };
-        let filter = filter.iter().map(|filter| format!("where = {}\n", string(filter))).collect::<String>();
-        let (name, table, groups, select) = (string(&self.name), string(table), list(&groups), list(&select));
+        let name = string(&self.name);
         format!(
-            "\n[[metric]]\nname = {name}\ntable = {table}\n{filter}group_by = {groups}\nselect = {select}\nwindows = {}\n",
+            "\n[[metric]]\nname = {name}\ntable = {name}\ngroup_by = {}\nselect = {}\nwindows = {}\n",
+            list(&groups),
+            list(&select),
             list(windows)
         )
     }
@@ -401,7 +317,7 @@ fn named_tables<'a>(shape: &'a ReportShape<'a>) -> Result<Vec<ReportInput<'a>>, 
             usable().filter(|column| is_named(column) || key.iter().any(|it| it.name == column.name)).collect();
         let (name, key) =
             (shape.scope.names.of(&read.name.table).to_owned(), key.iter().map(|it| it.name.as_str()).collect());
-        Ok(ReportInput { read, name, columns, key, owner: None, time: None, parent: None })
+        Ok(ReportInput { read, name, columns, key, owner: None, parent: None })
     };
     shape.scope.tables.iter().map(table).collect()
 }
@@ -518,7 +434,7 @@ fn view_of(shape: &ReportShape<'_>, name: &str, aggregates: &[&KeptAggregate]) -
         .zip(arguments)
         .map(|(it, argument)| call_text(it, argument.as_deref().map(sql_name)))
         .collect();
-    Ok((view, MetricRows { table: name.to_owned(), owner, has_hours, filter: None, calls, amounts }))
+    Ok((view, MetricRows { owner, has_hours, calls, amounts }))
 }
 
 /// A query over the whole report, whose columns are called `c0`, `c1` and so on.

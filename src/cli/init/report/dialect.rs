@@ -396,16 +396,3 @@ pub fn query_text(query: &Query, names: &OwnNames, server: SourceKind) -> Result
         ConnectionFacts { id: 0, user, database, calendar: Calendar::utc(), collation: Collation::Bytes, limits };
     translated(&written, facts).map(|sql| in_lines(&sql))
 }
-
-/// For a metric, whose columns have no table before them.
-pub fn metric_text(expr: &Expr, names: &OwnNames) -> String {
-    let mut expr = expr.clone();
-    let _ = sqlparser::ast::visit_expressions_mut(&mut expr, |part| {
-        if let Expr::CompoundIdentifier(parts) = part {
-            *part = Expr::Identifier(parts[parts.len() - 1].clone());
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    let _ = expr.visit(&mut Renamer { names, quote: '"' });
-    expr.to_string()
-}

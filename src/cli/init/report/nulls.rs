@@ -14,18 +14,6 @@ pub struct RequiredTables<'a> {
     tables: Vec<(String, &'a ReadTable)>,
 }
 
-/// Is this condition certain to leave out the rows in which a value is null?
-pub fn excludes_null(condition: &Expr, is_value: &impl Fn(&Expr) -> bool) -> bool {
-    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
-    match bare(condition) {
-        Expr::BinaryOp { left, op: And, right } => excludes_null(left, is_value) || excludes_null(right, is_value),
-        Expr::BinaryOp { left, op: Or, right } => excludes_null(left, is_value) && excludes_null(right, is_value),
-        Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right } => is_value(left) || is_value(right),
-        Expr::IsNotNull(expr) | Expr::Between { expr, .. } | Expr::InList { expr, .. } => is_value(expr),
-        _ => false,
-    }
-}
-
 /// Those that no outer join fills with nulls.
 fn required_factors(from: &TableWithJoins) -> Vec<&TableFactor> {
     use JoinOperator::{CrossJoin, Inner, Join, Left, LeftOuter, StraightJoin};

@@ -89,17 +89,11 @@ fn assert_has(sql: &str, parts: &[&str]) {
 }
 
 #[test]
-fn a_report_over_one_table_becomes_a_metric_and_its_arithmetic_a_measure() {
+fn a_reports_aggregates_become_a_metric_and_its_arithmetic_a_measure() {
     assert_has(
         "select seller_id, paid_at::date, round(sum(total) / count(*), 2) as basket, sum(total) filter (where cents > 0) gmv \
          from orders where status = 'paid' group by 1, 2",
-        &[
-            "!maintained",
-            "where = \"status = 'paid'\"",
-            "[\"gmv\", \"basket\"]",
-            "sales.total_value_2 / sales.count_value",
-            "!photo",
-        ],
+        &["status = 'paid'", "[\"gmv\", \"basket\"]", "sales.total_value_2 / sales.count_value", "!photo"],
     );
 }
 
@@ -115,14 +109,8 @@ fn a_cast_to_numeric_gives_the_digits_of_postgresql_or_is_named() {
 }
 
 #[test]
-fn a_report_whose_time_may_be_null_becomes_a_view_which_says_when_it_is() {
-    let of = |condition: &str| {
-        format!("select seller_id, date(sent_at), sum(total) from orders where {condition} group by 1, 2")
-    };
-    assert_has(&of("status = 'paid'"), &["maintained = true"]);
-    assert_has(&of("status = 'paid' or sent_at is not null"), &["maintained = true"]);
-    assert_has(&of("status = 'paid' and sent_at is not null"), &["[[metric]]", "!maintained"]);
-    assert_has(&of("sent_at >= '2026-01-01'"), &["[[metric]]", "!maintained"]);
+fn a_report_over_one_table_becomes_a_view_too_since_its_time_may_be_null_later() {
+    assert_has("select seller_id, date(paid_at), sum(total) from orders group by 1, 2", &["maintained = true"]);
 }
 
 #[test]

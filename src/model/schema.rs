@@ -44,6 +44,8 @@ pub(super) const KEEP_A_DAY: &str = "at least one day before today must be kept;
 pub const NO_TIME: &str = "_no_time";
 /// In a column's `from`: it gets the name of the `[[source]]` that a row is from.
 pub const SOURCE_NAME: &str = "@source";
+/// Likewise: it gets the name of the schema that a row's table is in.
+pub const SCHEMA_NAME: &str = "@schema";
 const DROPPED: &str = " (dropped)";
 
 /// Is this the name of a field that only keeps a column's place?
@@ -208,6 +210,15 @@ impl Column {
         !self.dropped && self.kind == ColumnType::Text && self.from.iter().any(|name| name == SOURCE_NAME)
     }
 
+    pub fn is_schema_name(&self) -> bool {
+        !self.dropped && !self.inherited && self.from.iter().any(|name| name == SCHEMA_NAME)
+    }
+
+    /// Its value says where a row is from, and is in no column of the database.
+    pub fn is_origin(&self) -> bool {
+        self.is_source_name() || self.is_schema_name()
+    }
+
     /// All that mean it.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.was).chain(&self.from)
@@ -286,6 +297,10 @@ impl Table {
 
     pub fn source_column(&self) -> Option<usize> {
         self.columns.iter().position(Column::is_source_name)
+    }
+
+    pub fn schema_column(&self) -> Option<usize> {
+        self.columns.iter().position(Column::is_schema_name)
     }
 
     /// The columns that were widened, with their types. Empty if there are none.

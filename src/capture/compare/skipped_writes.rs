@@ -16,7 +16,7 @@ pub struct SkippedWrites {
     updated: RowTimeRanges,
     /// Of the rows that were inserted, or got an earlier time.
     oldest_arrival: Option<RowTime>,
-    /// The time of some row cannot be read.
+    /// The time of some row cannot be read, or a part of the log was never seen.
     has_undated: bool,
 }
 
@@ -54,6 +54,6 @@ impl SkippedWrites {
 
     /// May a row have been archived by `at_us` that no comparison can show, since neither side has it?
     pub fn may_hide_archived_row(&self, history: &TableHistory, at_us: i64) -> bool {
-        self.has_undated || history.is_archived(self.oldest_arrival, at_us)
+        self.has_undated && history.archives() || history.is_archived(self.oldest_arrival, at_us)
     }
 }

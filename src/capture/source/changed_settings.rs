@@ -60,6 +60,9 @@ pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings 
     for (name, reading) in &mut readings {
         if tables.iter().all(|captured| *captured.table.name != **name) {
             (reading.rules, reading.pending) = (None, None);
+            if reading.was_read {
+                reading.suspicions.skipped.add_undated();
+            }
         }
     }
     // Earlier releases kept none. The first one kept no zones either, and no table could leave its source.

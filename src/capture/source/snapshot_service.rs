@@ -71,6 +71,9 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
         let (captured_from, table_zone) =
             (captured.table.history.captured_from(), Some(captured.table.zone.name().into()));
         let unread = TableReading { captured_from, table_zone, ..TableReading::default() };
+        if parts.is_parked(captured) && parts.known.get(&captured.table.name).reading.is_some_and(|it| it.was_read) {
+            note_unseen_log(parts, captured);
+        }
         parts.known.change(&captured.table.name, |table| {
             let KeyActions { cascade, watched } = table.found_actions.clone();
             table.reading = Some(match table.trouble {
@@ -167,6 +170,9 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     warn!(source = parts.source.name, ?tables, reason, "reads tables again");
     let meant = if is_same_log { named } else { parts.tables.clone() };
     worker.readings.stop(&meant).await;
+    if !is_same_log || skips_log {
+        meant.iter().for_each(|captured| note_unseen_log(&parts, captured));
+    }
     let had_indexes = meant.iter().filter_map(|captured| log.joins.remove(&*captured.table.name)).count() > 0;
     park_misfits(&parts, &mut *session, &meant).await?;
     let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, case));
@@ -196,6 +202,13 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     };
     info!(source = parts.source.name, "the tables are followed again");
     continue_in_log(worker, Some(server), log).await
+}
+
+/// An old row may have been written and purged in that part of the log. No reading shows that.
+fn note_unseen_log(parts: &CaptureParts, captured: &CapturedTable) {
+    if captured.table.history.archives() {
+        parts.known.suspicions(&captured.table.name, |it| it.skipped.add_undated());
+    }
 }
 
 /// No reading corrects a row that is purged before the reading has it. So its last change must come from the log.

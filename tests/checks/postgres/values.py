@@ -10,6 +10,7 @@ from tests.checks.postgres.captured_shop import (
     PUBLISH,
     QUERIES,
     ROWS,
+    SLOT,
     TABLE,
     Shop,
     case,
@@ -275,6 +276,49 @@ def a_change_that_may_have_followed_a_detach_puts_archived_rows_in_doubt(shop: S
         shop.run("update orders_old set amount = 0")
     shop.holdfast.until("the doubt", lambda: "old-row-ambiguous" in str(shop.ask(next(iter(QUERIES)))["quality"]))
     shop.holdfast.command("source", "shop", "reread")
+
+
+def has_old_days_in_doubt(shop: Shop) -> None:
+    """Recent days are exact. The operator then finds that the archived row is as it was, and accepts it."""
+
+    def codes(condition: str) -> set[str]:
+        quality = shop.holdfast.query(f"select sum(n) from sales_day where {condition}")["quality"]
+        return {gap.get("code") for gap in quality["missing"]}
+
+    shop.holdfast.until("the doubt", lambda: codes("window_start < '2021-01-01'") == {"old-row-ambiguous"})
+    shop.holdfast.until("recent days", lambda: not codes("window_start >= now() - interval '2 days'"))
+    shop.run("update archive set amount = 9")
+    shop.holdfast.command("source", "shop", "reread")
+
+
+UPDATE_AND_PURGE = """update orders set amount = 19 where id = 900;
+    with purged as (delete from orders where id = 900 returning *) insert into archive table purged"""
+
+
+@case(BY_TIME)
+def the_last_update_of_a_purged_row_is_in_doubt_if_the_log_is_lost(shop: Shop) -> None:
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = "(table orders union all table archive) as both_tables"
+    shop.start()
+    shop.until_confirmed()
+    with shop.killed():
+        shop.until(f"not active {SLOT}")
+        shop.run(UPDATE_AND_PURGE, "select pg_drop_replication_slot('holdfast_shop')")
+    has_old_days_in_doubt(shop)
+
+
+@case(f"{BY_TIME} create table rates (id int primary key); {full('rates')} alter publication holdfast add table rates")
+def the_last_update_of_a_purged_row_is_in_doubt_if_the_source_went_on_without_its_table(shop: Shop) -> None:
+    shop.table_keys = "archived_after_days = 20"
+    shop.truth = "(table orders union all table archive) as both_tables"
+    shop.other_tables = '[[table]]\nname = "rates"\nkey = ["id"]\ncolumns = { id = "int" }'
+    shop.source["tables"] = ["public.orders", "public.rates"]
+    del shop.source["into"]
+    shop.start()
+    shop.run("alter publication holdfast drop table orders")
+    shop.reports("not in publication")
+    shop.run(UPDATE_AND_PURGE, "alter publication holdfast add table orders")
+    has_old_days_in_doubt(shop)
 
 
 WITH_UNUSED = f"""create table orders (unused int, {COLUMNS}, primary key (id)); create table archive ({COLUMNS});

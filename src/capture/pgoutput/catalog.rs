@@ -66,6 +66,7 @@ pub struct PublicationListing {
     pub version: String,
     pub has_row_filter: bool,
     pub has_column_list: bool,
+    pub is_of_schema: bool,
 }
 
 #[derive(Debug, Clone, Deserialize)]

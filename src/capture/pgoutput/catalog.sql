@@ -27,11 +27,11 @@ select json_build_array(
                 relkind = 'p' and not exists (select from pg_index where indrelid = c.oid and indisprimary and indimmediate),
                 array(select json_build_array(inhparent::int8, i.xmin, inhdetachpending)
                         from pg_inherits i where inhrelid = c.oid order by inhseqno),
-                array(select json_build_array(prpubid::int8, r.oid, prqual is not null, prattrs is not null)
+                array(select json_build_array(prpubid::int8, r.oid, prqual is not null, prattrs is not null, false)
                         from pg_publication_rel r where prrelid = c.oid
                       union all
                       -- The dependency's row shows whether the table has been in another schema.
-                      select json_build_array(pnpubid::int8, concat(s.oid, ' ', d.xmin), false, false)
+                      select json_build_array(pnpubid::int8, concat(s.oid, ' ', d.xmin), false, false, true)
                         from pg_publication_namespace s, pg_depend d
                        where pnnspid = relnamespace and classid = 'pg_class'::regclass and objid = c.oid
                          and refclassid = 'pg_namespace'::regclass),

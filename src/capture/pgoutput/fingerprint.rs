@@ -1,4 +1,4 @@
-//! Notices what may have changed a table's rows without a message: a rewrite, another column, a partition, the publication. Pure.
+//! Notices what may have changed a table's rows without a message: a converted or other column, a partition, the publication. Pure.
 //!
 //! Invariant: while a fingerprint holds, the snapshot that it was taken in and the messages since give the table's rows.
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::catalog::CatalogRelation;
+use super::catalog::{CatalogRelation, GeneratedKind};
 use super::layout::{TableTree, stored_type};
 use super::lsn::Lsn;
 use super::setup::TableSetup;
@@ -33,6 +33,29 @@ pub struct TableFingerprint {
     /// Of a table that archives: the partitions that leave the publication when they leave the table.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     published_by_parent: BTreeSet<u32>,
+    /// By the oid of a relation whose rewrites can be judged.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    files: BTreeMap<u32, RelationFile>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct RelationFile {
+    number: u32,
+    /// A hash of the versions of the relation's captured columns.
+    columns: u64,
+}
+
+impl RelationFile {
+    /// A new file hides a change in three ways. `truncate` has a message. `alter column … using` gives its column another version.
+    /// `set unlogged` leaves no other trace, but the server refuses it for a table that a publication names.
+    fn of(setup: &TableSetup<'_>, tree: &TableTree, relation: &CatalogRelation) -> Option<Self> {
+        // Another expression rewrites a generated column.
+        let has_only_stored_values = tree.columns(relation).all(|column| column.generated == GeneratedKind::No);
+        (relation.kind == 'r' && has_only_stored_values && setup.publishes_by_name(relation)).then(|| Self {
+            number: relation.file,
+            columns: hash(&Vec::from_iter(tree.columns(relation).map(|column| &column.version))),
+        })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,14 +73,15 @@ fn hash(value: &impl Serialize) -> u64 {
     xxh3_64(&serde_json::to_vec(value).expect("it is plain data"))
 }
 
-fn relation_hash(setup: &TableSetup<'_>, tree: &TableTree, relation: &CatalogRelation) -> u64 {
+/// As if the relation had this `file`.
+fn relation_hash(setup: &TableSetup<'_>, tree: &TableTree, relation: &CatalogRelation, file: u32) -> u64 {
     let catalog = setup.catalog;
     let columns = Vec::from_iter(tree.columns(relation).map(|it| (it.number, stored_type(it.type_oid))));
     let parents = Vec::from_iter(catalog.lineage(relation).flat_map(|it| &it.parents).map(|it| (it.oid, &it.version)));
     let publication = catalog
         .publication(setup.publication)
         .map(|own| (own.oid, &own.version, BTreeSet::from_iter(catalog.listings(relation, own).map(|it| &it.version))));
-    let stored = hash(&(relation.file, columns, parents, publication));
+    let stored = hash(&(file, columns, parents, publication));
     // Another locale may move the point of each amount.
     let has_money = tree.forms.iter().any(|form| matches!(form, PrintedForm::Money { .. }));
     if has_money { hash(&(stored, catalog.money_scale)) } else { stored }
@@ -67,9 +91,11 @@ impl TableFingerprint {
     pub fn new(setup: &TableSetup<'_>, since: Lsn) -> Self {
         let (catalog, mut new) = (setup.catalog, Self { since, ..Self::default() });
         for tree in setup.trees {
-            let relations =
-                tree.relations.iter().map(|oid| (*oid, (relation_hash(setup, tree, &catalog.relations[oid]), since)));
-            new.relations.extend(relations);
+            for oid in &tree.relations {
+                let relation = &catalog.relations[oid];
+                new.relations.insert(*oid, (relation_hash(setup, tree, relation, relation.file), since));
+                new.files.extend(RelationFile::of(setup, tree, relation).map(|file| (*oid, file)));
+            }
             let root = &catalog.relations[&tree.root];
             let enums = tree.columns(root).filter_map(|column| catalog.labels(column));
             new.labels.extend(enums.flatten().map(|label| (hash(label), since)));
@@ -77,6 +103,22 @@ impl TableFingerprint {
             new.is_partitioned |= root.kind == 'p';
         }
         new
+    }
+
+    /// Goes on with the new files that have the same captured values, as after `vacuum full` or pg_repack. Only for the log's follower:
+    /// to a transaction from before, a rewritten table may look empty.
+    pub fn accept_rewrites(&mut self, now: &TableSetup<'_>) {
+        for (tree, oid) in now.trees.iter().flat_map(|tree| tree.relations.iter().map(move |oid| (tree, oid))) {
+            let relation = &now.catalog.relations[oid];
+            let Some(before) = self.files.get(oid).filter(|before| before.number != relation.file) else { continue };
+            let has_same_columns = RelationFile::of(now, tree, relation).is_some_and(|it| it.columns == before.columns);
+            if let Some((known, _)) = self.relations.get_mut(oid)
+                && has_same_columns
+                && *known == relation_hash(now, tree, relation, before.number)
+            {
+                *known = relation_hash(now, tree, relation, relation.file);
+            }
+        }
     }
 
     /// Lets the partitions go that the table has no more, if all their rows are from before this time. Those rows stay counted.

@@ -41,6 +41,11 @@ impl TableSetup<'_> {
         self.own().is_some_and(|own| self.catalog.is_published(relation, own)) && self.check_kind(relation).is_ok()
     }
 
+    /// Does the publication name this very table, and not only its schema or its parent?
+    pub fn publishes_by_name(&self, relation: &CatalogRelation) -> bool {
+        self.own().is_some_and(|own| relation.listings.iter().any(|it| it.publication == own.oid && !it.is_of_schema))
+    }
+
     /// Would the publication have it without the tables that it is a partition of?
     pub fn publishes_alone(&self, relation: &CatalogRelation) -> bool {
         let is_listed = |own: &CatalogPublication| {

@@ -128,6 +128,7 @@ impl CatalogWatch {
             let now_us: i64 = connection.json("select (extract(epoch from now()) * 1e6)::int8").await?;
             fingerprint.forget_archived(&setup, now_us - i64::from(days) * DAY_US, connection.json(LOG_END).await?);
         }
+        fingerprint.accept_rewrites(&setup);
         for oid in fingerprint.check(&setup).map_err(changed)? {
             if connection.query(&format!("select pg_relation_size({oid}::oid)")).await? != ["0"] {
                 return Err(changed(format!("{} is new, and has rows", catalog.relations[&oid].name)).into());

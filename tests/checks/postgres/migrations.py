@@ -102,6 +102,19 @@ harmless(
     "vacuum (freeze, analyze) orders, pg_class, pg_attribute, pg_publication, pg_publication_rel",
 )
 harmless(
+    "a rewrite",
+    PLAIN,
+    CHANGE,
+    "vacuum full orders",
+    f"cluster orders using orders_pkey; {INSERT}",
+    f"{CHANGE} alter table orders add token uuid default gen_random_uuid(), alter note type int using 7; {CHANGE}",
+)
+harmless(
+    "a rewrite of a partition that is published by its name",
+    PARTITIONED + "alter publication holdfast add table orders_1",
+    "vacuum full orders_1",
+)
+harmless(
     "other tables",
     PLAIN,
     THIRD + "alter publication holdfast add table orders_3; update orders_3 set amount = 1",
@@ -191,6 +204,8 @@ noticed(
 )
 noticed("the table is truncated", PLAIN, f"{CHANGE} truncate orders; {INSERT}")
 noticed("the table is packed", PLAIN, CHANGE, "vacuum full orders")
+noticed("a column is converted and packed", PLAIN, "alter table orders alter shop type int using 3", "vacuum full orders")
+noticed("a truncate is followed by a rewrite", PLAIN, f"truncate orders; {INSERT}", "vacuum full orders")
 noticed(
     "the table is dropped and created",
     PLAIN,
@@ -212,6 +227,19 @@ ALTER = "alter publication holdfast"
 undone("the identity is default", PLAIN, "alter table orders replica identity default", full("orders"))
 undone("the identity is an index", PLAIN, "alter table orders replica identity using index orders_pkey", full("orders"))
 undone("the table is unlogged", PLAIN + ALL_TABLES, "alter table orders set unlogged", "alter table orders set logged")
+undone("a partition is unlogged", PARTITIONED, "alter table orders_1 set unlogged", "alter table orders_1 set logged")
+undone(
+    "a table of a published schema is unlogged",
+    PLAIN + SCHEMA,
+    "alter table orders set unlogged",
+    "alter table orders set logged",
+)
+undone(
+    "the table is unpublished and unlogged",
+    PLAIN,
+    f"{ALTER} drop table orders; alter table orders set unlogged",
+    f"alter table orders set logged; {ALTER} add table orders",
+)
 undone("the table is unpublished", PLAIN, f"{ALTER} drop table orders", f"{ALTER} add table orders")
 undone("the partitions are unpublished", PARTITIONED, f"{ALTER} drop table orders", f"{ALTER} add table orders")
 undone(

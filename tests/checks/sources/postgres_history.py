@@ -139,7 +139,7 @@ class PostgresHistory(History[Postgres]):
             self.primary.start()
 
     def crash_while_reading(self) -> None:
-        self.primary.sql("vacuum full shop.orders")
+        self.primary.sql("alter table shop.orders alter amount type decimal(12,2) using amount + 0")
         self.load(self.dice.random() * 0.3)
         self.crash()
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_model::catalog::Catalog;
 use holdfast_model::definition_set::SourceSelection;
-use holdfast_model::schema::{ColumnType, is_plain_name};
+use holdfast_model::schema::{ColumnType, SCHEMA_NAME, Table, is_plain_name};
 use holdfast_model::zone::Tz;
 use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -241,6 +241,7 @@ pub fn captured_tables(
                 format!("the `where` of '{name}' needs snapshot = true; or put the condition into the metrics");
             return Err(("snapshot", reason));
         }
+        check_schema_column(source, table).map_err(wrong)?;
         match tables.iter_mut().find(|known| known.table.name == table.name) {
             Some(known) => known.patterns.push(pattern),
             None => tables.push(CapturedTable {
@@ -264,6 +265,21 @@ pub fn captured_tables(
     Ok(tables)
 }
 
+fn check_schema_column(source: &SourceSettings, table: &Table) -> Result<(), String> {
+    // Without a url, this node's file lacks the source, so its kind is not known.
+    let is_other_kind = source.kind != SourceKind::Postgres && (!source.url.is_empty() || source.kafka.is_some());
+    for column in table.columns.iter().filter(|column| column.is_schema_name()) {
+        let way_out = match () {
+            () if is_other_kind => "only PostgreSQL gives that. Give each tenant a [[source]], and write \"@source\"",
+            () if column.kind != ColumnType::Text => "its type must be text",
+            () if column.from.len() > 1 => "it can have no other name there",
+            () => continue,
+        };
+        return Err(format!("'{}.{}' is from \"{SCHEMA_NAME}\": {way_out}", table.present_name, column.name));
+    }
+    Ok(())
+}
+
 fn check_join(source: &SourceSettings, child: &CapturedTable) -> Result<(), (&'static str, String)> {
     let (Some(parent), Some(inheritance)) = (&child.parent, child.inheritance()) else {
         return Err(("tables", "this [[source]] must capture its parent, too".into()));
@@ -276,6 +292,10 @@ fn check_join(source: &SourceSettings, child: &CapturedTable) -> Result<(), (&'s
         () if !source.snapshot => return Err(("snapshot", "it needs snapshot = true".into())),
         () if child.history.outlives_source() || parent.history.outlives_source() => {
             format!("neither it nor '{name}' can have archived_after_days or captured_from")
+        }
+        // Otherwise a row could find its parent in another tenant's schema.
+        () if parent.schema_column().is_some_and(|at| inheritance.join.iter().all(|it| it.parent != at)) => {
+            format!("the schema's column must be in the `key` of '{name}', and the `partition_by` of both")
         }
         // Otherwise a merchant's values would be out of the reach of its token and its erasure.
         () if parent.has_owner() && (!child.has_owner() || has_other_owner) => {

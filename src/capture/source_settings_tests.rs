@@ -59,6 +59,28 @@ fn tables_are_found_by_name_or_by_into_and_errors_give_the_key() {
 }
 
 #[test]
+fn a_schemas_name_is_a_text_of_postgresql_and_a_part_of_each_join() {
+    let refusal = |kind: SourceKind, column_type: &str, parents_key: &str| {
+        let tenant = format!("tenant = {{ type = '{column_type}', from = '@schema' }}");
+        let orders = format!(
+            "name = 'orders'\nkey = {parents_key}\npartition_by = 'tenant'\ncolumns = {{ {tenant}, id = 'int', at = 'date' }}"
+        );
+        let items = format!(
+            "name = 'items'\nkey = ['id']\npartition_by = 'tenant'\nparent = {{ table = 'orders', column = 'order_id' }}\n\
+             columns = {{ {tenant}, id = 'int', order_id = 'int', at = {{ type = 'date', inherited = true }} }}"
+        );
+        let tables = [orders, items].map(|text| toml::from_str::<TableConfig>(&text).expect("a table"));
+        let catalog = Catalog::new(&tables, &[], Calendar::utc()).expect("it is consistent");
+        let source = SourceSettings { kind, server_id: None, ..source(&["t_%.orders", "t_%.items"], None) };
+        captured_tables(&source, &catalog).err().map(|(_, reason)| reason).unwrap_or_default()
+    };
+    assert_eq!(refusal(SourceKind::Postgres, "text", "['tenant', 'id']"), "");
+    assert!(refusal(SourceKind::Postgres, "text", "['id']").contains("must be in the `key` of 'orders'"));
+    assert!(refusal(SourceKind::Postgres, "int", "['tenant', 'id']").contains("must be text"));
+    assert!(refusal(SourceKind::Mysql, "text", "['tenant', 'id']").contains("only PostgreSQL"));
+}
+
+#[test]
 fn a_source_needs_a_name_a_url_and_tables() {
     let text = "name = 'orders-db'\nkind = 'mysql'\nurl = 'mysql://holdfast@shop:3306'\ntables = ['shop.orders']\n";
     let short: SourceSettings = toml::from_str(text).expect("a source");

@@ -40,7 +40,7 @@ pub fn find_columns(table: &Table, names: &[&str]) -> Result<Vec<(usize, Option<
         (column.name, column.was, column.from, column.dropped) = (String::new(), None, Vec::new(), true);
     }
     let found = assign_names(&columns, names)?;
-    let is_read = |at: &usize| !columns[*at].dropped && !columns[*at].is_source_name();
+    let is_read = |at: &usize| !columns[*at].dropped && !columns[*at].is_origin();
     // Another column keeps the place of one that is not read.
     let read = |at| [at, table.partition_by].into_iter().chain(0..found.len()).find(is_read).unwrap_or(at);
     Ok((0..found.len()).map(read).map(|at| (at, found[at])).collect())
@@ -54,7 +54,7 @@ impl ColumnMapping {
             wrong.push(format!("{source}: {error}"));
             Vec::new()
         });
-        for (at, index) in found {
+        for (own, (at, index)) in table.columns.iter().zip(found) {
             let column = &table.columns[at];
             let Some(index) = index else {
                 wrong.push(format!("{source} has no column '{}'", column.name));
@@ -65,7 +65,8 @@ impl ColumnMapping {
             if let Err(reason) = conversion.check_type(column.kind) {
                 wrong.push(format!("{source}.{} ({}): {reason}", declared.name, declared.sql_type));
             }
-            used.push(UsedColumn { index, conversion });
+            let schema = own.is_schema_name().then(|| source.database.as_str().into());
+            used.push(UsedColumn { index, conversion, schema });
         }
         if wrong.is_empty() {
             return Ok(Self { definition, used });

@@ -39,7 +39,7 @@ pub fn chunk_order(
 ) -> Vec<usize> {
     let has_order = |at: usize, declared: &DeclaredColumn| match (&mapping.used[at].conversion, table.columns[at].kind)
     {
-        _ if table.columns[at].dropped || table.columns[at].is_source_name() => false,
+        _ if table.columns[at].dropped || table.columns[at].is_origin() => false,
         (ColumnConversion::Int { .. }, ColumnType::Int) => declared.base() != "boolean",
         (ColumnConversion::Binary { length }, _) => *length == Some(UUID_BYTES),
         _ => is_uuid(declared),

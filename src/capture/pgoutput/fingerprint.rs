@@ -82,6 +82,8 @@ fn relation_hash(setup: &TableSetup<'_>, tree: &TableTree, relation: &CatalogRel
         .publication(setup.publication)
         .map(|own| (own.oid, &own.version, BTreeSet::from_iter(catalog.listings(relation, own).map(|it| &it.version))));
     let stored = hash(&(file, columns, parents, publication));
+    // Renaming the schema changes a value of each row.
+    let stored = tree.schema_value().map_or(stored, |schema| hash(&(stored, schema)));
     // Another locale may move the point of each amount.
     let has_money = tree.forms.iter().any(|form| matches!(form, PrintedForm::Money { .. }));
     if has_money { hash(&(stored, catalog.money_scale)) } else { stored }
@@ -154,7 +156,7 @@ impl TableFingerprint {
         self.published_by_parent = oids.filter(|oid| !now.publishes_alone(&now.catalog.relations[oid])).collect();
     }
 
-    /// An error says why it does not hold any more. Otherwise it holds if the partitions that are returned are empty.
+    /// An error says why it does not hold any more. Otherwise it holds if the relations that are returned are empty.
     pub fn check(&self, now: &TableSetup<'_>) -> Result<Vec<u32>, String> {
         let (later, mut added) = (Self::new(now, self.since), Vec::new());
         for (oid, (hash, _)) in &later.relations {
@@ -164,12 +166,7 @@ impl TableFingerprint {
                 Some(_) => {
                     return Err(format!("{name} was rewritten, or its columns, parent or publication have changed"));
                 }
-                None if relation.is_partition
-                    && now.has_changes_of(relation)
-                    && now.trees.iter().all(|tree| tree.root != *oid) =>
-                {
-                    added.push(*oid)
-                }
+                None if now.has_changes_of(relation) && self.can_take_on(now, *oid) => added.push(*oid),
                 None => return Err(format!("{name} is new")),
             }
         }
@@ -178,6 +175,15 @@ impl TableFingerprint {
         }
         let has_labels = self.labels.keys().all(|label| later.labels.contains_key(label));
         has_labels.then_some(added).ok_or_else(|| "a label of an enum was renamed".into())
+    }
+
+    /// Is this new relation a partition, or a table that is read like one that is followed already? Checkpoints have only the definitions
+    /// of the last reading, and decide by those whether a changed configuration needs another.
+    fn can_take_on(&self, now: &TableSetup<'_>, oid: u32) -> bool {
+        let Some(new) = now.trees.iter().find(|tree| tree.root == oid) else {
+            return now.catalog.relations[&oid].is_partition;
+        };
+        now.trees.iter().any(|tree| self.relations.contains_key(&tree.root) && tree.has_types_of(new))
     }
 
     /// As `check`, for rows that were read by the names of their columns. Those must not have been swapped and swapped back.
@@ -193,7 +199,7 @@ impl TableFingerprint {
             && other.labels.keys().all(|label| self.labels.contains_key(label))
     }
 
-    /// Goes on with a catalog that has passed `check`. The log had this `end` after its new partitions were found empty.
+    /// Goes on with a catalog that has passed `check`. The log had this `end` after its new relations were found empty.
     pub fn renew(&mut self, now: &TableSetup<'_>, end: Lsn) {
         let mut later = Self { since: self.since, archived: std::mem::take(&mut self.archived), ..Self::new(now, end) };
         // Only with several new labels can one have had another's text.

@@ -11,6 +11,7 @@ use super::value::PrintedForm;
 use crate::binlog::column_mapping::{ColumnMapping, find_columns};
 use crate::blocking_error::BlockingError;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::column_conversion::schema_value;
 use crate::rows::table_names::NameCase;
 
 /// A table that `tables` names.
@@ -70,6 +71,16 @@ impl TableTree {
         let forms = mapping.used.iter().filter_map(|used| catalog.form(&columns[used.index], wanted(used.index)));
         let forms = forms.map(|(form, _)| form).collect();
         Ok(Self { root, relations, mapping, forms })
+    }
+
+    /// What its rows have in the `[[table]]`'s column for the schema, if there is one.
+    pub fn schema_value(&self) -> Option<&str> {
+        schema_value(&self.mapping.used)
+    }
+
+    pub fn has_types_of(&self, other: &Self) -> bool {
+        let mut types = self.mapping.read_columns().zip(other.mapping.read_columns());
+        self.forms == other.forms && types.all(|(own, other)| own.base() == other.base())
     }
 
     /// In the order of the `[[table]]`. All relations of a tree have the root's columns, in any order.

@@ -24,6 +24,7 @@ use crate::interface::{CutChanges, FollowedTable};
 use crate::position::{LogPlace, without_time};
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::{ChangeWriter, RowImage};
+use crate::rows::column_conversion::schema_value;
 use crate::rows::notable::NotableRows;
 use crate::rows::row_buffer::BufferSize;
 use crate::settings::Settings;
@@ -299,6 +300,7 @@ impl WalReader {
                 }
                 if let Some((from, tuple)) = &deleted
                     && let Some(from) = self.relations[from].1.iter().find(|it| it.target == route.target)
+                    && schema_value(&from.used) == schema_value(&route.used)
                     && let Some(old) = from.moved_row(buffer.table(), (as_of, tuple), cells)
                 {
                     let mut writer = ChangeWriter::new(&from.name, &from.used, false);

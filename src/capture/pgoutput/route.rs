@@ -91,8 +91,9 @@ impl RouteTarget<'_> {
         // It may have gone before its last changes were read. They have the columns of its table.
         let archived = self.fingerprint.archived(oid).filter(|_| own_tree.is_none());
         let archived_at = archived.map(|partition| partition.end);
-        let partitioned = || self.trees.iter().find(|tree| self.catalog.relations[&tree.root].kind == 'p');
-        let tree = own_tree.or_else(|| archived_at.and(partitioned().or(self.trees.first())));
+        let of_schema = || self.trees.iter().filter(|tree| tree.schema_value().is_none_or(|it| it == sent.schema));
+        let partitioned = || of_schema().find(|tree| self.catalog.relations[&tree.root].kind == 'p');
+        let tree = own_tree.or_else(|| archived_at.and_then(|_| partitioned().or(of_schema().next())));
         let until = match (own_tree, archived_at) {
             (Some(_), _) => Lsn::NEVER,
             (None, Some(end)) => end,
@@ -219,7 +220,7 @@ impl RelationRoute {
         self.read_tuple(&mut WireBytes(deleted), (lsn, RowImage::Before), &mut old).ok()?;
         // A primary key has to include what its table is partitioned by.
         let mut ids = table.key.clone();
-        ids.retain(|at| *at != table.time && !table.columns[*at].is_source_name());
+        ids.retain(|at| *at != table.time && !table.columns[*at].is_origin());
         if ids.len() > 1 && table.has_owner() {
             ids.retain(|at| *at != table.partition_by);
         }

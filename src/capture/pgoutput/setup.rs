@@ -56,10 +56,11 @@ impl TableSetup<'_> {
         !relation.is_partition || self.own().is_none_or(is_listed)
     }
 
-    pub fn partitions_without_identity(&self) -> Vec<u32> {
+    /// Partitions, and the tables of a pattern.
+    pub fn parts_without_identity(&self) -> Vec<u32> {
         let lacks_identity = |oid: &u32| {
             let relation = &self.catalog.relations[oid];
-            relation.is_partition && relation.kind == 'r' && !relation.has_full_identity
+            (relation.is_partition || self.trees.len() > 1) && relation.kind == 'r' && !relation.has_full_identity
         };
         self.trees.iter().flat_map(|tree| &tree.relations).copied().filter(lacks_identity).collect()
     }
@@ -68,7 +69,7 @@ impl TableSetup<'_> {
         self.check_but_for(&[])
     }
 
-    /// `empty`: the oids of partitions that need no full identity yet, since they have no row to change.
+    /// `empty`: the oids of relations that need no full identity yet, since they have no row to change.
     pub fn check_but_for(&self, empty: &[u32]) -> Result<(), BlockingError> {
         let (reasons, statements): (Vec<_>, Vec<_>) = self.steps(empty)?.into_iter().unzip();
         let Some(first) = reasons.first() else { return Ok(()) };

@@ -39,12 +39,13 @@ pub async fn catalog_of(
     connection.json(&ServerCatalog::query(tables.iter().flat_map(|it| &it.patterns))).await
 }
 
-/// Tools make partitions ahead of time, and those inherit no identity. That is an incident, and stops nothing until they have rows.
+/// Tools make partitions and tenants' tables ahead of time, and those inherit no identity.
+/// That is an incident, and stops nothing until they have rows.
 pub async fn empty_without_identity(
     connection: &mut PostgresConnection,
     setup: &TableSetup<'_>,
 ) -> Result<Vec<u32>, WorkError> {
-    let oids = setup.partitions_without_identity();
+    let oids = setup.parts_without_identity();
     if oids.is_empty() {
         return Ok(oids);
     }

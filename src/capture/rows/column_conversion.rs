@@ -3,6 +3,8 @@
 //! Invariant: a value is converted exactly, or refused with a reason. Zero dates become null, as MySQL itself treats
 //! them.
 
+use std::sync::Arc;
+
 use chrono::{NaiveDate, NaiveTime};
 use flate2::{Decompress, FlushDecompress};
 use holdfast_model::local_time::to_utc;
@@ -116,6 +118,12 @@ pub struct UsedColumn {
     /// Index among the database's columns.
     pub index: usize,
     pub conversion: ColumnConversion,
+    /// Of a `[[table]]`'s column with `from = "@schema"`: its value. The database's column only keeps its place.
+    pub schema: Option<Arc<str>>,
+}
+
+pub fn schema_value(used: &[UsedColumn]) -> Option<&str> {
+    used.iter().find_map(|column| column.schema.as_deref())
 }
 
 /// Why a value cannot be converted.

@@ -41,7 +41,7 @@ pub fn row_name(name: &TableName, table: &Table, cells: &[SourceCell<'_>]) -> St
         table
             .key
             .iter()
-            .filter(|at| !table.columns[**at].is_source_name() && !table.columns[**at].inherited)
+            .filter(|at| !table.columns[**at].is_origin() && !table.columns[**at].inherited)
             .map(key)
             .collect::<Vec<_>>()
             .join(", ")

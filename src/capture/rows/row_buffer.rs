@@ -79,6 +79,13 @@ impl PartitionBuffer {
     }
 }
 
+/// The value of the column at this index, if it says where a row is from. `source`: as `RowBuffer` has it.
+#[inline]
+fn origin<'a>(source: Option<&'a (usize, Arc<str>)>, index: usize, used: &'a UsedColumn) -> Option<SourceCell<'a>> {
+    let source = source.filter(|(at, _)| *at == index).map(|(_, name)| name);
+    source.or(used.schema.as_ref()).map(|name| SourceCell::Text(name))
+}
+
 impl RowBuffer {
     pub fn new(table: Arc<Table>, partitions: u16, zone: Tz) -> Self {
         assert!(partitions > 0, "a cluster has partitions");
@@ -120,13 +127,12 @@ impl RowBuffer {
     ) -> Result<(), (usize, FitError)> {
         let row = self.weights.len();
         let mut wrong = None;
-        let source = self.source.as_ref().map(|(at, name)| (*at, SourceCell::Text(name)));
         let columns = self.table.columns.iter().zip(&mut self.columns).zip(used).zip(cells);
         for (index, (((column, values), used), cell)) in columns.enumerate() {
-            let cell = source.as_ref().filter(|(at, _)| *at == index).map_or(cell, |(_, name)| name);
+            let cell = origin(self.source.as_ref(), index, used).unwrap_or(*cell);
             if column.dropped {
                 values.push_missing(true);
-            } else if let Err(error) = values.push(column, &used.conversion, *cell, self.zone) {
+            } else if let Err(error) = values.push(column, &used.conversion, cell, self.zone) {
                 values.truncate(row);
                 values.push_missing(column.nullable);
                 wrong.get_or_insert((index, error));
@@ -150,9 +156,8 @@ impl RowBuffer {
         let Some(filter) = &self.table.filter else { return false };
         let (needed, mut row, mut is_left_out) = (filter.columns(), Vec::new(), false);
         for (at, column) in self.table.columns.iter().enumerate() {
-            let source = self.source.as_ref().filter(|(of, _)| *of == at);
-            let (cell, mut value) =
-                (source.map_or(cells[at], |(_, name)| SourceCell::Text(name)), BufferedColumn::new(column.kind));
+            let cell = origin(self.source.as_ref(), at, &used[at]).unwrap_or(cells[at]);
+            let mut value = BufferedColumn::new(column.kind);
             if !needed.contains(&at) {
                 value.push_missing(true);
             } else if !matches!(value.push(column, &used[at].conversion, cell, self.zone), Ok(()) | Err(FitError::Null))

@@ -179,7 +179,7 @@ pub struct ChunkRange {
     pub order: Vec<usize>,
     /// The lowest key.
     pub from: Option<KeyBound>,
-    /// With one, the rows come in the order of their keys.
+    /// With one, the rows come in the order of their keys, unless the chunk has a `chosen_end`.
     pub limit: Option<u64>,
 }
 
@@ -194,6 +194,11 @@ pub trait SourceChunks: Send {
 
     /// Ends the transaction, too. Gives a place behind all commits that it has seen.
     fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace>;
+
+    /// The key before which the last chunk ends, if the source has chosen one. That chunk has fewer rows than its limit, in any order.
+    fn chosen_end(&self) -> Option<KeyBound> {
+        None
+    }
 
     /// Once the log has passed that place. Fails unless the server has run ever since, because a crash may take back commits that the
     /// chunk has seen. Names a table as `SourceSnapshot::differs_from` does.

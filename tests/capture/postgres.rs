@@ -21,6 +21,9 @@ fn i1_the_main_traps_make_no_answer_wrong_and_do_the_database_no_harm() {
         "the_last_update_of",
         "followed_a_detach",
         "before_the_table_was_published",
+        "no_reread_for_a_rewrite",
+        "unlogged_and_back",
+        "tenants.",
     ];
     traps_pass("postgres18", &[&server[..], &tables].concat());
 }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_runtime::clock::timer_instant;
-use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio::task::JoinSet;
 
-use super::connection::{PostgresConnection, within};
+use super::connection::{PostgresConnection, unexpected, within};
+use super::key_ranges::ChunkQueries;
 use super::server::PostgresFacts;
 use super::session::{PostgresSession, catalog_of, empty_without_identity};
 use super::source::PostgresSource;
 use super::table_rows::{give_way, guarded, read_rows, select};
 use crate::blocking_error::WorkError;
 use crate::checkpoint::DefinedTable;
-use crate::chunks::key_bound::{KeyPart, chunk_order};
+use crate::chunks::key_bound::{KeyBound, chunk_order};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
 use crate::pgoutput::catalog::ServerCatalog;
@@ -33,6 +33,8 @@ use crate::rows::table_names::TableName;
 
 /// Of a statement for our locks. A chunk has usually ended by then, and its own lock timeout ends a deadlock.
 const LONGEST_WAIT: Duration = Duration::from_millis(700);
+/// Of one `[[table]]`. Each chunk locks and plans them all, so more are read in one transaction.
+const MOST_TABLES: usize = 2_000;
 const WRITER_POLL: Duration = Duration::from_millis(100);
 /// The planner misjudges the filter on `tableoid`, and would sort the whole table instead of using its primary key.
 const BEGIN: &str = "\
@@ -56,6 +58,7 @@ pub struct PostgresChunks {
     captured: CapturedTable,
     guard: JoinSet<WorkError>,
     open: Option<OpenChunk>,
+    chosen_end: Option<KeyBound>,
 }
 
 struct OpenChunk {
@@ -64,19 +67,24 @@ struct OpenChunk {
     trees: Vec<TableTree>,
 }
 
-fn narrowed(mut query: String, tree: &TableTree, range: &ChunkRange) -> String {
-    let name = |at: &usize| escape_identifier(&tree.mapping.definition.columns[tree.mapping.used[*at].index].name);
-    let key = Vec::from_iter(range.order.iter().map(name)).join(", ");
-    if let Some(from) = &range.from {
-        let literal = |part: &KeyPart| match part {
-            KeyPart::Int(number) => number.to_string(),
-            KeyPart::Uuid(text) => escape_literal(text),
-        };
-        let word = if tree.relations.len() == 1 { "where" } else { "and" };
-        query += &format!(" {word} ({key}) >= ({})", Vec::from_iter(from.values.iter().map(literal)).join(", "));
+/// Gives the end that it has chosen.
+async fn read_range(
+    connection: &mut PostgresConnection,
+    queries: &ChunkQueries<'_>,
+    sink: &mut dyn SnapshotSink,
+) -> Result<Option<KeyBound>, WorkError> {
+    let ChunkQueries { catalog, trees, range } = queries;
+    let Some(end) = queries.end() else {
+        return read_rows(connection, catalog, trees, &queries.rows(None), sink).await.map(|_| None);
+    };
+    let values: Option<Vec<serde_json::Value>> = connection.json(&end).await?;
+    let until = values.map(|values| queries.bound(values).ok_or_else(unexpected)).transpose()?;
+    let count = read_rows(connection, catalog, trees, &queries.rows(until.as_ref()), sink).await?;
+    // As after a schema was renamed between the two queries. The sink would take the row at the limit for the chunk's end.
+    if Some(count) >= range.limit {
+        return Err(WorkError::Failed("its tables have more rows than their keys have shown".into()));
     }
-    query.extend(range.limit.map(|limit| format!(" order by {key} limit {limit}")));
-    query
+    Ok(until)
 }
 
 impl PostgresChunks {
@@ -87,7 +95,7 @@ impl PostgresChunks {
             return Err(WorkError::other_server());
         }
         let guard = JoinSet::from_iter([give_way(other.connection, pid, LONGEST_WAIT)]);
-        Ok(Self { source, connection, run, captured, guard, open: None })
+        Ok(Self { source, connection, run, captured, guard, open: None, chosen_end: None })
     }
 
     /// A transaction that wrote before the table was published is never sent with those changes.
@@ -142,11 +150,9 @@ impl PostgresChunks {
 
     async fn read_chunk(&mut self, range: &ChunkRange, sink: &mut dyn SnapshotSink) -> Result<LogPlace, WorkError> {
         let OpenChunk { visible, catalog, trees } = self.open.take().expect("a chunk is begun before it is read");
-        let Self { connection, source, captured, guard, .. } = self;
-        for tree in &trees {
-            let query = narrowed(select(&catalog, tree), tree, range);
-            guarded(guard, read_rows(connection, &catalog, tree, &query, sink)).await?;
-        }
+        let Self { connection, source, captured, guard, chosen_end, .. } = self;
+        let queries = ChunkQueries { catalog: &catalog, trees: &trees, range };
+        *chosen_end = guarded(guard, read_range(connection, &queries, sink)).await?;
         connection.query("rollback").await?;
         // A transaction's snapshot does not cover DDL: a table that was rewritten before it got its lock reads as empty.
         let own = TableFingerprint::new(&source.setup(&catalog, &trees), Lsn(0));
@@ -180,28 +186,30 @@ impl OpenChunk {
         let has_one_key = |tree: &&TableTree| {
             tree.relations.iter().all(|oid| *oid == tree.root || catalog.relations[oid].is_partition)
         };
-        let only = trees.first().filter(|_| trees.len() == 1).filter(has_one_key);
+        let keyed = trees.iter().filter(has_one_key).filter(|_| trees.len() <= MOST_TABLES);
+        let roots = Vec::from_iter(keyed.map(|tree| tree.root));
         let query = format!(
             "select json_build_array( \
-                array(select attname from pg_index, unnest(indkey::int2[]) with ordinality part (number, place), pg_attribute \
-                       where indrelid = {} and indisprimary and indisvalid and place <= indnkeyatts \
-                         and attrelid = indrelid and attnum = number order by place), \
-                (select sum(reltuples::int8) from pg_class where oid = any (array{oids:?}::oid[]) and relkind = 'r' and reltuples > 0))",
-            only.map_or(0, |tree| tree.root)
+                (select coalesce(json_object_agg(indrelid, array( \
+                            select attname from unnest(indkey::int2[]) with ordinality part (number, place), pg_attribute \
+                             where place <= indnkeyatts and attrelid = indrelid and attnum = number order by place)), '{{}}') \
+                   from pg_index where indrelid = any (array{roots:?}::oid[]) and indisprimary and indisvalid), \
+                (select sum(reltuples::int8) from pg_class where oid = any (array{oids:?}::oid[]) and relkind = 'r' and reltuples > 0))"
         );
-        let (primary_key, estimated_rows): (Vec<String>, _) = connection.json(&query).await?;
-        let order = only.map(|tree| {
+        let (primary_keys, estimated_rows): (BTreeMap<u32, Vec<String>>, _) = connection.json(&query).await?;
+        let order_of = |tree: &TableTree| {
             let columns = &catalog.relations[&tree.root].columns;
             let is_uuid = |declared: &DeclaredColumn| {
                 columns.iter().any(|it| it.name == declared.name && catalog.type_name(it) == Some("uuid"))
             };
-            chunk_order(&captured.table, &tree.mapping, &primary_key, is_uuid)
-        });
-        Ok(ChunkStart {
-            seen: SeenCommits::Transactions(visible.clone()),
-            order: order.unwrap_or_default(),
-            estimated_rows,
-        })
+            let primary_key = primary_keys.get(&tree.root).map_or(&[][..], Vec::as_slice);
+            chunk_order(&captured.table, &tree.mapping, primary_key, is_uuid)
+        };
+        let shared = |one: Vec<usize>, other: Vec<usize>| {
+            one.into_iter().zip(other).map_while(|(one, other)| (one == other).then_some(one)).collect()
+        };
+        let order = trees.iter().map(order_of).reduce(shared).unwrap_or_default();
+        Ok(ChunkStart { seen: SeenCommits::Transactions(visible.clone()), order, estimated_rows })
     }
 }
 
@@ -216,6 +224,10 @@ impl SourceChunks for PostgresChunks {
 
     fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace> {
         Box::pin(self.read_chunk(range, sink))
+    }
+
+    fn chosen_end(&self) -> Option<KeyBound> {
+        self.chosen_end.clone()
     }
 
     fn confirm<'a>(&'a mut self, _: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {

@@ -128,7 +128,8 @@ impl SourceSnapshot for PostgresSnapshot {
         Box::pin(async move {
             for tree in &self.trees[table] {
                 let query = select(&self.catalog, tree);
-                guarded(&mut self.guard, read_rows(&mut self.connection, &self.catalog, tree, &query, sink)).await?;
+                let rows = read_rows(&mut self.connection, &self.catalog, std::slice::from_ref(tree), &query, sink);
+                guarded(&mut self.guard, rows).await?;
             }
             Ok(())
         })

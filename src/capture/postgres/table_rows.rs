@@ -60,31 +60,38 @@ pub async fn guarded<T>(
 }
 
 pub fn select(catalog: &ServerCatalog, tree: &TableTree) -> String {
-    let root = &catalog.relations[&tree.root];
-    let columns = Vec::from_iter(tree.columns(root).map(|column| escape_identifier(&column.name))).join(", ");
+    let columns = tree.columns(&catalog.relations[&tree.root]).map(|column| escape_identifier(&column.name));
+    select_columns(catalog, tree, &Vec::from_iter(columns).join(", "))
+}
+
+/// It ends in a `where` if the tree has several relations.
+pub fn select_columns(catalog: &ServerCatalog, tree: &TableTree, columns: &str) -> String {
     // No lock of ours keeps a partition from being attached.
-    match (qualified(&root.name), &tree.relations[..]) {
+    match (qualified(&catalog.relations[&tree.root].name), &tree.relations[..]) {
         (table, [_]) => format!("select {columns} from only {table}"),
         (table, oids) => format!("select {columns} from {table} where tableoid = any (array{oids:?}::oid[])"),
     }
 }
 
-/// `query`: it selects the tree's columns.
+/// `query`: for each tree, a statement that selects its columns. Gives the number of rows.
 pub async fn read_rows(
     connection: &mut PostgresConnection,
     catalog: &ServerCatalog,
-    tree: &TableTree,
+    trees: &[TableTree],
     query: &str,
     sink: &mut dyn SnapshotSink,
-) -> Result<(), WorkError> {
-    let (root, mut count) = (&catalog.relations[&tree.root], 0u64);
+) -> Result<u64, WorkError> {
+    let mut trees = trees.iter().map(|tree| (tree, &catalog.relations[&tree.root].name));
+    let mut current = trees.next();
+    let mut count = 0u64;
+    let mut total = 0;
     connection.send(|frame| frontend::query(query, frame)).await?;
     loop {
         let frames = within(LONGEST_SILENCE, connection.frames()).await?;
         let (mut rest, mut cells) = (WireBytes(&frames), Vec::new());
         while let Some((tag, mut body)) = rest.frame() {
-            match tag {
-                b'D' => {
+            match (tag, current) {
+                (b'D', Some((tree, name))) => {
                     body.u16().ok_or_else(unexpected)?;
                     cells.clear();
                     for form in &tree.forms {
@@ -93,20 +100,21 @@ pub async fn read_rows(
                         );
                     }
                     count += 1;
-                    if sink.push(&root.name, &tree.mapping.used, &cells) {
+                    if sink.push(name, &tree.mapping.used, &cells) {
                         sink.flush().await?;
                     }
                 }
                 // Its first column's table. A schema can be renamed without waiting for our locks.
-                b'T' if body.u16().and(body.text()).and(body.u32()) != Some(tree.root) => {
-                    return Err(WorkError::Failed(format!(
-                        "{} is another table than when the snapshot began",
-                        root.name
-                    )));
+                (b'T', Some((tree, name))) if body.u16().and(body.text()).and(body.u32()) != Some(tree.root) => {
+                    return Err(WorkError::Failed(format!("{name} is another table than when the snapshot began")));
                 }
-                b'C' if body.text() != Some(format!("SELECT {count}")) => return Err(unexpected()),
-                b'E' => return Err(PostgresRefusal::parse(body).into()),
-                b'Z' => return sink.flush().await,
+                (b'C', Some(_)) if body.text() == Some(format!("SELECT {count}")) => {
+                    total += std::mem::take(&mut count);
+                    current = trees.next();
+                }
+                (b'E', _) => return Err(PostgresRefusal::parse(body).into()),
+                (b'Z', None) => return sink.flush().await.map(|()| total),
+                (b'C' | b'D' | b'Z', _) => return Err(unexpected()),
                 _ => {}
             }
         }

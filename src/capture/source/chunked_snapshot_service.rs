@@ -275,12 +275,15 @@ impl<'a> ChunkedSnapshot<'a> {
             let end = chunks.read(&range, &mut sink).await?;
             return self.end_streamed(chunks, &seen, end).await;
         }
-        let mut held = HeldChunk { buffer, parts: Vec::new(), bytes: 0, most_bytes: self.pace.byte_limit() };
+        let most_bytes = self.pace.byte_limit();
+        let mut held = HeldChunk { buffer, parts: Vec::new(), bytes: 0, most_bytes, flushed: begun };
         let end = chunks.read(&range, &mut held).await?;
         let measured = MeasuredChunk {
-            rows: held.buffer.fetched(),
+            // Before a chosen end, the server has looked at as many keys as the limit says.
+            rows: chunks.chosen_end().and(range.limit).unwrap_or(held.buffer.fetched()),
             bytes: held.bytes,
-            took: begun.elapsed(),
+            // The checks after the last row take as long for a smaller chunk, and its transaction has ended by then.
+            took: held.flushed - begun,
             setup: begun - asked,
         };
         drop(turn);
@@ -297,8 +300,9 @@ impl<'a> ChunkedSnapshot<'a> {
         end: LogPlace,
         measured: MeasuredChunk,
     ) -> Result<ChunkOutcome, SnapshotFailure> {
-        let until = held.buffer.last_key().cloned();
-        if held.buffer.is_at_limit() && (until.is_none() || until == self.next) {
+        let until = held.buffer.last_key().cloned().or_else(|| chunks.chosen_end());
+        let has_more = held.buffer.is_at_limit() || until.is_some();
+        if has_more && (until.is_none() || until == self.next) {
             self.pace.on_undivided();
             return Ok(ChunkOutcome::RowsAreLeft);
         }
@@ -417,6 +421,8 @@ struct HeldChunk {
     parts: Vec<ChunkRows>,
     bytes: usize,
     most_bytes: usize,
+    /// When its last rows have come.
+    flushed: Instant,
 }
 
 impl SnapshotSink for HeldChunk {
@@ -425,6 +431,7 @@ impl SnapshotSink for HeldChunk {
     }
 
     fn flush(&mut self) -> Work<'_, ()> {
+        self.flushed = timer_instant();
         self.bytes += self.buffer.bytes();
         self.parts.push(self.buffer.cut());
         let is_too_large = self.bytes > self.most_bytes;

@@ -49,7 +49,8 @@ struct LaneRows {
 
 impl TopicReader {
     pub fn new(rules: RowRules, entries: Vec<TopicEntry>, progress: TableProgress, partitions: u16) -> Self {
-        let used = vec![UsedColumn { index: 0, conversion: ColumnConversion::Utf8, schema: None }; rules.table.columns.len()];
+        let used =
+            vec![UsedColumn { index: 0, conversion: ColumnConversion::Utf8, schema: None }; rules.table.columns.len()];
         let (decoder, compacted, faults, key_names, lanes) = Default::default();
         Self { rules, progress, decoder, compacted, changes: 0, faults, key_names, entries, partitions, used, lanes }
     }

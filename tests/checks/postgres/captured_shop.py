@@ -45,7 +45,8 @@ STREAM = """from pg_stat_replication join pg_replication_slots on active_pid = p
 QUERIES = {
     "select shop, id, status, amount from orders": "select shop, id, status::text, round(amount, 2) from {}",
     "select shop, status, sum(n), sum(total) from sales_day where shop in (1, 2, 3) group by 1, 2": (
-        "select shop, status::text, count(*), round(sum(amount), 2) from {} group by 1, 2"
+        "select shop, status::text, count(*), round(sum(amount), 2) from (select * from {}) sales"
+        " where shop in (1, 2, 3) group by 1, 2"
     ),
 }
 CONFIG = """
@@ -60,7 +61,6 @@ windows = ["day"]
 [[table]]
 name = "orders"
 key = ["id"]
-partition_by = "shop"
 time = "at"
 """
 
@@ -91,6 +91,7 @@ class Shop(contextlib.ExitStack):
             "retry_most": "1s",
         }
         self.source: Json = {"name": "shop", "kind": "postgres", "tables": ["public.orders"], "into": "orders"}
+        self.owner = "shop"
         self.table_keys = ""
         self.tiers = ""
         self.other_tables = ""
@@ -172,7 +173,7 @@ class Shop(contextlib.ExitStack):
 
     def configure(self) -> None:
         source = self.source | {"password.file": "password"}
-        lines = [CONFIG, self.table_keys, self.tiers]
+        lines = [CONFIG, f'partition_by = "{self.owner}"', self.table_keys, self.tiers]
         for heading, keys in ("[table.columns]", self.columns), ("[capture]", self.capture), ("[[source]]", source):
             lines += [heading, *(f"{key} = {json.dumps(value)}" for key, value in keys.items())]
         self.holdfast.config.write_text("\n".join([*lines, self.other_tables]))

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.checks.postgres.captured_shop import CASES, Case, Shop
 from tests.checks.sources.postgres import POSTGRES_KINDS, Postgres
 
-THEMES = ["harm", "lost_logs", "snapshots", "logins", "advice", "values", "migrations", "outages"]
+THEMES = ["harm", "lost_logs", "snapshots", "logins", "advice", "values", "migrations", "outages", "tenants"]
 
 
 def passes(case: Case, options: argparse.Namespace) -> bool:

@@ -1,0 +1,84 @@
+//! Writes the queries for one chunk of a `[[table]]`. Pure.
+//!
+//! Several tables, such as those of tenants, are read in the same range of keys, as the partitions of one table are.
+//!
+//! Invariant: any key can end a chunk. So the query that chooses it decides only the chunk's size, and never which rows count.
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use serde_json::Value;
+
+use super::table_rows::{select, select_columns};
+use crate::chunks::key_bound::{KeyBound, KeyPart};
+use crate::interface::ChunkRange;
+use crate::pgoutput::catalog::ServerCatalog;
+use crate::pgoutput::layout::TableTree;
+
+pub struct ChunkQueries<'a> {
+    pub catalog: &'a ServerCatalog,
+    pub trees: &'a [TableTree],
+    pub range: &'a ChunkRange,
+}
+
+fn literals(bound: &KeyBound) -> String {
+    let literal = |part: &KeyPart| match part {
+        KeyPart::Int(number) => number.to_string(),
+        KeyPart::Uuid(text) => escape_literal(text),
+    };
+    Vec::from_iter(bound.values.iter().map(literal)).join(", ")
+}
+
+impl ChunkQueries<'_> {
+    fn key(&self, tree: &TableTree) -> String {
+        let name = |at: &usize| escape_identifier(&tree.mapping.definition.columns[tree.mapping.used[*at].index].name);
+        Vec::from_iter(self.range.order.iter().map(name)).join(", ")
+    }
+
+    /// `query`: as `select_columns` gives it.
+    fn narrowed(&self, mut query: String, tree: &TableTree, until: Option<&KeyBound>) -> String {
+        let mut word = if tree.relations.len() == 1 { "where" } else { "and" };
+        for (operator, bound) in [(">=", self.range.from.as_ref()), ("<", until)] {
+            let Some(bound) = bound else { continue };
+            query += &format!(" {word} ({}) {operator} ({})", self.key(tree), literals(bound));
+            word = "and";
+        }
+        query
+    }
+
+    fn first_rows(&self, query: String, tree: &TableTree, limit: u64) -> String {
+        format!("{} order by {} limit {limit}", self.narrowed(query, tree, None), self.key(tree))
+    }
+
+    /// Selects the key of the row at the limit as a JSON array, or `null` if there are fewer rows. `None`: no key has to be chosen.
+    pub fn end(&self) -> Option<String> {
+        let limit = self.range.limit.filter(|_| self.trees.len() > 1)?;
+        let keys_of = |tree| self.first_rows(select_columns(self.catalog, tree, &self.key(tree)), tree, limit);
+        let all = Vec::from_iter(self.trees.iter().map(keys_of)).join(") union all (");
+        let key = Vec::from_iter((0..self.range.order.len()).map(|place| format!("key{place}"))).join(", ");
+        Some(format!(
+            "select coalesce((select json_build_array({key}) from \
+                (select * from (({all})) all_keys ({key}) order by {key} offset {} limit 1) last_key), 'null')",
+            limit - 1
+        ))
+    }
+
+    /// From the answer to `end`. `None`: it is no key.
+    pub fn bound(&self, values: Vec<Value>) -> Option<KeyBound> {
+        let part = |value: Value| match value {
+            Value::String(text) => Some(KeyPart::Uuid(text)),
+            number => number.as_i64().map(KeyPart::Int),
+        };
+        Some(KeyBound {
+            columns: self.range.order.clone(),
+            values: values.into_iter().map(part).collect::<Option<_>>()?,
+        })
+    }
+
+    /// One statement for each tree.
+    pub fn rows(&self, until: Option<&KeyBound>) -> String {
+        let of_tree = |tree| match (self.range.limit, self.trees) {
+            (Some(limit), [_]) => self.first_rows(select(self.catalog, tree), tree, limit),
+            _ => self.narrowed(select(self.catalog, tree), tree, until),
+        };
+        Vec::from_iter(self.trees.iter().map(of_tree)).join("; ")
+    }
+}

@@ -108,6 +108,41 @@ fn a_view_follows_all_its_tables_through_a_kill_changed_sql_and_a_deleted_seller
     agrees(&shop, "3", "shop <> 4");
 }
 
+#[test]
+fn a_view_keeps_the_sales_that_its_database_purges() {
+    const PURGED: &str = r#"
+        [[table]]
+        name = "items"
+        key = ["id"]
+        time = "at"
+        archived_after_days = 50
+        columns = { id = "int", order_id = "int", units = "int", at = "timestamp" }
+
+        [[view]]
+        name = "lines"
+        maintained = true
+        owner = "shop"
+        time = "at"
+        sql = "select o.shop, o.at, i.units * 2 as amount from items i join orders o on o.id = i.order_id"
+    "#;
+    let archiving = |config: String| config.replacen("time = \"at\"", "time = \"at\"\narchived_after_days = 50", 1);
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    shop.database.sql(
+        "use shop; create table items (id int primary key, order_id int, units int, at timestamp null, \
+           foreign key (order_id) references orders (id) on delete cascade); \
+         insert into items select id, id, 1, at from orders",
+    );
+    let config = shop.config.replace(r#""shop.orders""#, r#""shop.orders", "shop.items""#) + PURGED;
+    shop.edit_and_apply(&config);
+    let sold = || shop.server.client.settled_number("select sum(amount) from lines");
+    assert_eq!(sold(), 2_000);
+
+    shop.database.sql("use shop; delete from items where id >= 900; delete from orders where id >= 800 or id = 1");
+    assert_eq!(sold(), 1_998, "only the young order is gone");
+    shop.edit_and_apply(&config.replace("units * 2", "units * 3"));
+    assert_eq!(sold(), 2_997);
+}
+
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 #[test]

@@ -204,7 +204,9 @@ noticed(
 )
 noticed("the table is truncated", PLAIN, f"{CHANGE} truncate orders; {INSERT}")
 noticed("the table is packed", PLAIN, CHANGE, "vacuum full orders")
-noticed("a column is converted and packed", PLAIN, "alter table orders alter shop type int using 3", "vacuum full orders")
+noticed(
+    "a column is converted and packed", PLAIN, "alter table orders alter shop type int using 3", "vacuum full orders"
+)
 noticed("a truncate is followed by a rewrite", PLAIN, f"truncate orders; {INSERT}", "vacuum full orders")
 noticed(
     "the table is dropped and created",

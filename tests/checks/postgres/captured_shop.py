@@ -55,7 +55,7 @@ slave.heartbeat = "200ms"
 [[metric]]
 name = "sales"
 table = "orders"
-group_by = ["status"]
+group_by = {groups}
 select = ["count(*) as n", "sum(amount) as total"]
 windows = ["day"]
 [[table]]
@@ -173,7 +173,8 @@ class Shop(contextlib.ExitStack):
 
     def configure(self) -> None:
         source = self.source | {"password.file": "password"}
-        lines = [CONFIG, f'partition_by = "{self.owner}"', self.table_keys, self.tiers]
+        groups = ["status"] if self.owner == "shop" else ["shop", "status"]
+        lines = [CONFIG.format(groups=groups), f'partition_by = "{self.owner}"', self.table_keys, self.tiers]
         for heading, keys in ("[table.columns]", self.columns), ("[capture]", self.capture), ("[[source]]", source):
             lines += [heading, *(f"{key} = {json.dumps(value)}" for key, value in keys.items())]
         self.holdfast.config.write_text("\n".join([*lines, self.other_tables]))

@@ -7,7 +7,6 @@ mod catalog_watch;
 mod chunks;
 pub mod client;
 pub mod connection;
-mod key_ranges;
 mod log;
 mod login;
 mod server;

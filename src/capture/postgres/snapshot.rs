@@ -14,7 +14,7 @@ use super::connection::PostgresConnection;
 use super::server::PostgresFacts;
 use super::session::{PostgresSession, catalog_of, empty_without_identity};
 use super::source::PostgresSource;
-use super::table_rows::{give_way, guarded, read_rows, select};
+use super::table_rows::{give_way, guarded, read_rows};
 use crate::blocking_error::WorkError;
 use crate::checkpoint::{DefinedTable, Resume};
 use crate::interface::{SnapshotPurpose, SnapshotSink, SourceSnapshot, Work};
@@ -23,6 +23,7 @@ use crate::pgoutput::fingerprint::TableFingerprint;
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::{LastRead, TableFingerprints, WalResume};
+use crate::pgoutput::row_queries::select;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 

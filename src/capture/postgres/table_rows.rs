@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
-use postgres_protocol::escape::escape_identifier;
 use postgres_protocol::message::frontend;
 use tokio::task::JoinSet;
 
 use super::connection::{PostgresConnection, PostgresRefusal, unexpected, within};
 use crate::blocking_error::WorkError;
 use crate::interface::SnapshotSink;
-use crate::pgoutput::catalog::{ServerCatalog, qualified};
+use crate::pgoutput::catalog::ServerCatalog;
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::message::WireBytes;
 use crate::rows::cell::SourceCell;
@@ -56,20 +55,6 @@ pub async fn guarded<T>(
         biased;
         Some(Ok(reason)) = guard.join_next() => Err(reason),
         result = work => result,
-    }
-}
-
-pub fn select(catalog: &ServerCatalog, tree: &TableTree) -> String {
-    let columns = tree.columns(&catalog.relations[&tree.root]).map(|column| escape_identifier(&column.name));
-    select_columns(catalog, tree, &Vec::from_iter(columns).join(", "))
-}
-
-/// It ends in a `where` if the tree has several relations.
-pub fn select_columns(catalog: &ServerCatalog, tree: &TableTree, columns: &str) -> String {
-    // No lock of ours keeps a partition from being attached.
-    match (qualified(&catalog.relations[&tree.root].name), &tree.relations[..]) {
-        (table, [_]) => format!("select {columns} from only {table}"),
-        (table, oids) => format!("select {columns} from {table} where tableoid = any (array{oids:?}::oid[])"),
     }
 }
 

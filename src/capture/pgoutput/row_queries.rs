@@ -1,4 +1,4 @@
-//! Writes the queries for one chunk of a `[[table]]`. Pure.
+//! Writes the queries for the rows of a `[[table]]`, or of one chunk. Pure.
 //!
 //! Several tables, such as those of tenants, are read in the same range of keys, as the partitions of one table are.
 //!
@@ -7,11 +7,24 @@
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde_json::Value;
 
-use super::table_rows::{select, select_columns};
+use super::catalog::{ServerCatalog, qualified};
+use super::layout::TableTree;
 use crate::chunks::key_bound::{KeyBound, KeyPart};
 use crate::interface::ChunkRange;
-use crate::pgoutput::catalog::ServerCatalog;
-use crate::pgoutput::layout::TableTree;
+
+pub fn select(catalog: &ServerCatalog, tree: &TableTree) -> String {
+    let columns = tree.columns(&catalog.relations[&tree.root]).map(|column| escape_identifier(&column.name));
+    select_columns(catalog, tree, &Vec::from_iter(columns).join(", "))
+}
+
+/// It ends in a `where` if the tree has several relations.
+fn select_columns(catalog: &ServerCatalog, tree: &TableTree, columns: &str) -> String {
+    // No lock of ours keeps a partition from being attached.
+    match (qualified(&catalog.relations[&tree.root].name), &tree.relations[..]) {
+        (table, [_]) => format!("select {columns} from only {table}"),
+        (table, oids) => format!("select {columns} from {table} where tableoid = any (array{oids:?}::oid[])"),
+    }
+}
 
 pub struct ChunkQueries<'a> {
     pub catalog: &'a ServerCatalog,

@@ -273,6 +273,10 @@ fn check_schema_column(source: &SourceSettings, table: &Table) -> Result<(), Str
             () if is_other_kind => "only PostgreSQL gives that. Give each tenant a [[source]], and write \"@source\"",
             () if column.kind != ColumnType::Text => "its type must be text",
             () if column.from.len() > 1 => "it can have no other name there",
+            // Otherwise the rows of a renamed schema would be new ones, beside their archived selves.
+            () if table.history.archives() && !(table.has_owner() && table.columns[table.partition_by] == *column) => {
+                "with archived_after_days it must be the table's `partition_by`"
+            }
             () => continue,
         };
         return Err(format!("'{}.{}' is from \"{SCHEMA_NAME}\": {way_out}", table.present_name, column.name));

@@ -286,8 +286,10 @@ const MOST_PARTITIONS: u16 = 4096;
 fn check(config: &mut Config) -> Result<Catalog, Mistake> {
     check_settings(config)?;
     if let Some(table) = config.tables.iter().find(|table| table.is_of_view() || table.unconfirmed) {
-        let key = if table.is_of_view() { "view_digest" } else { "unconfirmed" };
-        let error = SchemaError::new(&table.name, key, "there is no such key".into());
+        let error = match table.is_of_view() {
+            true => SchemaError::new(&table.name, "view_digest", "there is no such key".into()),
+            false => SchemaError::new(&table.name, "unconfirmed", views::ONLY_MAINTAINED.into()),
+        };
         return Err(definition_mistake(config, CatalogError::Table(error)));
     }
     let is_of_view =

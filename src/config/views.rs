@@ -41,9 +41,10 @@ fn mistake(views: &[View], index: usize, key: &str, reason: &str) -> Mistake {
     Mistake::new(place, format!("view '{}': {reason}", views[index].name))
 }
 
+pub const ONLY_MAINTAINED: &str = "only a view with maintained = true has this key";
+
 /// The key that does not fit the others, and why.
 fn complaint(view: &View, config: &Config) -> Option<(&'static str, &'static str)> {
-    const ONLY_MAINTAINED: &str = "only a view with maintained = true has this key";
     match view {
         View { maintained: false, time: Some(_), .. } => Some(("time", ONLY_MAINTAINED)),
         View { maintained: false, keep_days: Some(_), .. } => Some(("keep_days", ONLY_MAINTAINED)),

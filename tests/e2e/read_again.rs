@@ -145,22 +145,22 @@ fn the_last_update_of_a_purged_row_counts_once_though_its_table_is_read_again() 
     let update_and_purge = |id: i64| {
         format!(
             "use shop; update orders set amount = 15 where id = {id}; delete from orders where id >= {id}; \
-             set binlog_format = STATEMENT; update orders set amount = amount + 1 where id = 1"
+             set binlog_format = STATEMENT; delete from orders where id = {id} div 100"
         )
     };
     shop.totals_while_read_again(|| drop(shop.database.sql(&update_and_purge(900))));
-    assert_eq!(shop.total(), 10_006);
+    assert_eq!(shop.total(), 9_995);
     shop.server.kill();
     shop.database.sql(&format!("{}; set binlog_format = ROW; {}", update_and_purge(800), update_and_purge(700)));
     shop.server = shop.sandbox.start();
-    assert_eq!(shop.total(), 10_018);
+    assert_eq!(shop.total(), 9_985);
     shop.server.kill();
     shop.database.sql(
         "use shop; update orders set amount = 15 where id = 600; delete from orders where id >= 600; \
-         alter table orders add extra int first; set binlog_format = STATEMENT; update orders set amount = 14 where id = 1",
+         alter table orders add extra int first; set binlog_format = STATEMENT; delete from orders where id = 6",
     );
     shop.server = shop.sandbox.start();
-    assert_eq!(shop.total(), 10_024, "the columns have moved since the update");
+    assert_eq!(shop.total(), 9_980, "the columns have moved since the update");
     assert_done(shop.run(&["verify"]));
 }
 
@@ -172,7 +172,7 @@ fn i1_an_update_that_a_reading_skips_puts_old_days_in_doubt_only_if_its_row_is_p
     let migrate = |mut shop: CapturedShop, updated: i64, purged: i64| {
         shop.server.kill();
         shop.database.sql(&format!(
-            "use shop; set binlog_format = STATEMENT; update orders set amount = amount + 1 where id = 1; set binlog_format = ROW; \
+            "use shop; set binlog_format = STATEMENT; delete from orders where id = {purged} div 100; set binlog_format = ROW; \
              alter table orders add extra_{updated} int first; update orders set amount = 15 where id = {updated}; \
              delete from orders where id >= {purged}"
         ));
@@ -180,14 +180,14 @@ fn i1_an_update_that_a_reading_skips_puts_old_days_in_doubt_only_if_its_row_is_p
         shop
     };
     let shop = migrate(shop, 899, 900);
-    assert_eq!(shop.total(), 10_006);
+    assert_eq!(shop.total(), 9_995);
     let shop = migrate(shop, 800, 800);
     let quality = || shop.server.client.query("select sum(total) from sales_day").body["quality"].to_string();
     eventually("the doubt", LONG, || quality().contains("old-row-ambiguous"));
     let recent = "select sum(total) from sales_day where window_start > current_date - 20";
     assert!(shop.server.client.settled_number(recent) > 0);
     assert_done(shop.run(&["source", "db", "reread"]));
-    assert_eq!(shop.total(), 10_007, "the operator has accepted the row as it was");
+    assert_eq!(shop.total(), 9_985, "the operator has accepted the row as it was");
     shop.server.kill();
     shop.database
         .sql("use shop; update orders set at = now() - interval 70 day where id = 2; delete from orders where id = 2");
@@ -200,6 +200,21 @@ fn i1_an_update_that_a_reading_skips_puts_old_days_in_doubt_only_if_its_row_is_p
             .to_string()
             .contains("old-row-ambiguous")
     });
+}
+
+#[test]
+fn i1_an_update_whose_rows_the_log_lacks_puts_the_days_of_archived_rows_in_doubt() {
+    let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
+    for (id, setting) in [(999, "binlog_format = STATEMENT"), (998, "binlog_row_image = MINIMAL")] {
+        shop.database.sql(&format!(
+            "use shop; set {setting}; begin; update orders set amount = 15 where id = {id}; delete from orders where id = {id}; commit"
+        ));
+        let quality = || shop.server.client.query("select sum(total) from sales_day").body["quality"].to_string();
+        eventually(setting, LONG, || quality().contains("old-row-ambiguous"));
+        assert_done(shop.run(&["source", "db", "reread"]));
+        assert_eq!(shop.total(), 10_000, "the operator has accepted the row as it was");
+    }
 }
 
 #[test]

@@ -388,7 +388,8 @@ impl LogReader {
             }
             kind::MARIA_ROWS_COMPRESSED_FIRST..=kind::MARIA_ROWS_COMPRESSED_LAST => {
                 self.transaction.in_statement &= !event::ends_statement(event.body);
-                let refused = self.mapping.refuse_rows(event, "compressed rows; set log_bin_compress=OFF");
+                let refused =
+                    self.mapping.refuse_rows(event, "compressed rows; set log_bin_compress=OFF", start.position());
                 let refused = both(refused, self.mapping.check_watched(event, None, start.position()));
                 refused.or_else(|error| self.postpone(error, start))?;
             }
@@ -475,7 +476,7 @@ impl LogReader {
     }
 
     /// Rows of any captured table may have changed, and the log does not show how.
-    fn check_loss(&self, start: LogPlace, reason: &str) -> Result<(), BlockingError> {
+    fn check_loss(&mut self, start: LogPlace, reason: &str) -> Result<(), BlockingError> {
         if start.position() <= self.start.skip_to { Ok(()) } else { self.mapping.check_loss(start.position(), reason) }
     }
 

@@ -50,6 +50,13 @@ impl SkippedRows {
         }
     }
 
+    /// The log has a write of this `[[table]]` without its rows, or with rows that cannot be read.
+    pub fn add_unseen(&mut self, target: usize) {
+        if self.targets.contains(&target) {
+            self.writes.entry(target).or_default().add_undated();
+        }
+    }
+
     /// Those of an XA transaction, which were decoded before it was known that they are skipped. An update is two unrelated rows there.
     pub fn add_prepared(&mut self, target: usize, rows: &RowBuffer) {
         if self.targets.contains(&target) {

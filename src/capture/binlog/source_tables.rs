@@ -106,6 +106,11 @@ impl SourceTables {
         self.tables.iter().any(|table| is_of(table) && at < table.since)
     }
 
+    /// The `[[table]]`s with a table in one of these databases whose statements are skipped at this place of the log.
+    pub fn skipping_in(&self, databases: &[String], at: Position) -> Vec<usize> {
+        self.targets(|table| at < table.since && databases.iter().any(|it| self.case.is_same(&table.name.database, it)))
+    }
+
     /// For checkpoints.
     pub fn defined(&self) -> Vec<DefinedTable> {
         let defined = |table: &SourceTable| DefinedTable {

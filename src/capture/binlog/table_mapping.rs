@@ -10,7 +10,7 @@ use holdfast_model::position::Position;
 use holdfast_model::schema::Table;
 
 use super::column_mapping::{ColumnMapping, LogLayout};
-use super::definition;
+use super::definition::{self, TableChange};
 use super::event::{self, Action, BinlogEvent, RowsHeader, Truncated, kind};
 use super::logged_statement::LoggedStatement;
 use super::row::{RowDecodeError, RowDecoder};
@@ -198,6 +198,7 @@ impl TableMapping {
         let mut first = Ok(());
         // All of them, so that it is known which tables are gone.
         for change in definition::changes(statement) {
+            self.note_skipped_statement(statement, &change, at);
             let watched = self.check_watchers(at, |watched| watched.is_outdated_by(&change, self.sources.case));
             let captured: Vec<&CapturedTable> = self.targets.iter().map(|target| &target.captured).collect();
             first = first.and(self.sources.apply(change, &captured, at).map_err(|it| self.read_again(it))).and(watched);
@@ -205,6 +206,23 @@ impl TableMapping {
             self.definitions_changed |= first.is_ok();
         }
         first
+    }
+
+    /// A `delete` writes no row, whichever it purges.
+    fn note_skipped_statement(&mut self, statement: &LoggedStatement, change: &TableChange, at: Position) {
+        let TableChange::LoggedAsText { databases, .. } = change else { return };
+        if statement.words.first().is_none_or(|verb| verb.keyword() != "delete") {
+            self.sources.skipping_in(databases, at).into_iter().for_each(|target| self.skipped.add_unseen(target));
+        }
+    }
+
+    /// Of a rows event that cannot be read.
+    fn note_skipped_event(&mut self, table_id: u64, at: Position) {
+        let mapped = self.maps.get(&table_id).and_then(|(_, mapped)| Some(mapped.as_ref()?.target));
+        let target = mapped.or_else(|| Some(self.skipped.tables.get(&table_id)?.target));
+        if let Some(target) = target.filter(|target| self.sources.is_in_snapshot(*target, at)) {
+            self.skipped.add_unseen(target);
+        }
     }
 
     /// Notes a table that the log has rows of. `types`: empty if one is unknown.
@@ -246,9 +264,10 @@ impl TableMapping {
     }
 
     /// Rows may have changed here, and the log does not show how. Tables that were read later have the changes.
-    pub fn check_loss(&self, at: Position, reason: &str) -> Result<(), BlockingError> {
-        let targets: Vec<usize> =
-            (0..self.targets.len()).filter(|target| !self.sources.is_in_snapshot(*target, at)).collect();
+    pub fn check_loss(&mut self, at: Position, reason: &str) -> Result<(), BlockingError> {
+        let (read_later, targets): (Vec<usize>, Vec<usize>) =
+            (0..self.targets.len()).partition(|target| self.sources.is_in_snapshot(*target, at));
+        read_later.into_iter().for_each(|target| self.skipped.add_unseen(target));
         let reason = reason.to_owned();
         if targets.is_empty() { Ok(()) } else { Err(self.read_again(RowsChanged { targets, reason })) }
     }
@@ -327,8 +346,9 @@ impl TableMapping {
     }
 
     /// Rows have a form that cannot be read. Their table is to be read again, if it is captured.
-    pub fn refuse_rows(&self, event: &BinlogEvent<'_>, what: &str) -> Result<(), BlockingError> {
+    pub fn refuse_rows(&mut self, event: &BinlogEvent<'_>, what: &str, at: Position) -> Result<(), BlockingError> {
         let id = table_map::table_id(event.body).map_err(|short| damaged(event.kind, short))?;
+        self.note_skipped_event(id, at);
         match self.maps.get(&id) {
             Some((_, None)) => Ok(()),
             Some((_, Some(mapped))) => {
@@ -380,7 +400,11 @@ impl TableMapping {
         let watched = if is_watched { self.check_watched(event, Some(rows), unit.place.position()) } else { Ok(()) };
         self.skipped.add_event(action, rows, |target| &self.targets[target].buffer);
         // Also after an error: in an XA transaction, reading goes on.
+        let at = unit.place.position();
         let has_rows = self.buffer_rows((event, rows), action, unit);
+        if has_rows.is_err() && action != Action::Delete {
+            self.note_skipped_event(rows.table_id, at);
+        }
         if event::ends_statement(event.body) && !self.parent_deletes.links.is_empty() {
             self.parent_deletes.of_statement = StatementDeletes::default();
         }

@@ -60,6 +60,12 @@ impl Resume {
         }
     }
 
+    /// As `TableFingerprint::may_lack_writes_since`. A binlog itself shows such writes.
+    pub fn may_lack_writes_since(&self, earlier: &Self, table: &str) -> bool {
+        let [own, earlier] = [self, earlier].map(|resume| resume.wal.as_ref()?.tables.get(table));
+        own.zip(earlier).is_some_and(|(own, earlier)| own.may_lack_writes_since(earlier))
+    }
+
     /// Goes on here with the tables that `read` has, in place of those that are `meant`.
     pub fn with_tables_of(mut self, read: &Self, is_meant: impl Fn(&DefinedTable) -> bool) -> Self {
         if let Some((own, read)) = self.wal.as_mut().zip(read.wal.as_ref()) {

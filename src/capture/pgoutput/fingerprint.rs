@@ -33,6 +33,9 @@ pub struct TableFingerprint {
     /// Of a table that archives: the partitions that leave the publication when they leave the table.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     published_by_parent: BTreeSet<u32>,
+    /// Of a table that archives, by oid: a hash of each way in which the relation is published, and of the schema's name that its rows get.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    publications: BTreeMap<u32, BTreeSet<u64>>,
     /// By the oid of a relation whose rewrites can be judged.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     files: BTreeMap<u32, RelationFile>,
@@ -150,10 +153,28 @@ impl TableFingerprint {
         self.archived.iter().rfind(|partition| partition.oid == oid).copied()
     }
 
-    /// Notes what `archive_relations_of` and `forget_archived` will need of relations that are gone by then.
+    /// Notes what `archive_relations_of`, `forget_archived` and `may_lack_writes_since` will need of a catalog that is gone by then.
     pub fn note_publication(&mut self, now: &TableSetup<'_>) {
         let oids = now.trees.iter().flat_map(|tree| &tree.relations).copied();
         self.published_by_parent = oids.filter(|oid| !now.publishes_alone(&now.catalog.relations[oid])).collect();
+        let Some(own) = now.catalog.publication(now.publication) else { return };
+        for tree in now.trees {
+            for oid in &tree.relations {
+                let listings = now.catalog.listings(&now.catalog.relations[oid], own).map(|it| it.version.as_str());
+                let ways = listings.chain(own.has_all_tables.then_some("all"));
+                let ways = ways.map(|way| hash(&(own.oid, &own.version, way, tree.schema_value())));
+                self.publications.insert(*oid, ways.collect());
+            }
+        }
+    }
+
+    /// May a relation have been unpublished for a while since then, or its rows have had another schema's name? Then the log does not
+    /// say what its purged rows were last.
+    pub fn may_lack_writes_since(&self, earlier: &Self) -> bool {
+        let has_changed = |(oid, before): (&u32, &BTreeSet<u64>)| {
+            !before.is_empty() && self.publications.get(oid).is_some_and(|now| now.is_disjoint(before))
+        };
+        earlier.publications.iter().any(has_changed)
     }
 
     /// An error says why it does not hold any more. Otherwise it holds if the relations that are returned are empty.

@@ -325,6 +325,9 @@ async fn read_tables(
         if decode_alike(captured, &log.resume, &resume, case) {
             reading.keep_early_changes(parts, index, captured, Span::new(log.position.min(to), to)).await?;
         }
+        if resume.may_lack_writes_since(&log.resume, &captured.table.name) {
+            note_unseen_log(parts, captured);
+        }
         resume.archive_relations_of(&log.resume, &captured.table.name);
     }
     for (captured, stage) in captured.iter().zip(reading.finish(parts, to, at_ms).await?) {

@@ -134,7 +134,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let server = self.database.zone().await.ok();
         let server = server.as_ref();
         let zone = server.map_or_else(|| calendar.name().to_owned(), |server| server.setting(&calendar, now_us));
-        let TrialResult { sentence: trial, left_out } =
+        let TrialResult { sentence: trial, left_out, zero_dates } =
             report_tables::trial(&mut self.database, shape, name, &zone).await;
         let difference = server.and_then(|server| server.difference(&calendar, now_us));
         let inaccuracy = server.and_then(|server| server.inaccuracy(&calendar, now_us));
@@ -144,7 +144,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let difference = difference.filter(|_| self.init.timezone.is_none());
         let difference = difference.map(|it| format!("{it}; --timezone names the shop's zone"));
         if self.init.sql.is_some() {
-            unconfirmed.add_differences(Vec::from_iter(difference));
+            unconfirmed.add_differences(difference.into_iter().chain(zero_dates).collect());
             unconfirmed.add_warnings(left_out);
             return format!("\n{trial}\n");
         }

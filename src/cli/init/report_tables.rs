@@ -84,6 +84,8 @@ pub struct TrialResult {
     pub sentence: String,
     /// Names the sales that have no seller or no day.
     pub left_out: Option<String>,
+    /// Totals over all days may lack sales, and have no doubt.
+    pub zero_dates: Option<String>,
 }
 
 pub async fn trial(
@@ -98,13 +100,15 @@ pub async fn trial(
         Err(failure) => {
             let seconds = TRIAL_TIMEOUT.as_secs();
             let sentence = format!("The database gave no trial result (it has {seconds} s): {}", failure.message);
-            return TrialResult { sentence, left_out: None };
+            return TrialResult { sentence, left_out: None, zero_dates: None };
         }
     };
     let money = |amount: f64, currency: &str| format!("{amount:.2} {currency}").trim_end().to_owned();
     let (mut totals, mut left_out) = (Vec::new(), Vec::new());
+    let mut has_sales_without_day = false;
     for row in &rows {
-        let [currency, sellers, first, last, revenue, unshown] = &row[..] else { continue };
+        let [currency, sellers, first, last, revenue, unshown, without_day] = &row[..] else { continue };
+        has_sales_without_day |= without_day.parse().is_ok_and(|amount: f64| amount != 0.0);
         let sellers = if shape.seller.value.is_some() { format!(" of {sellers} sellers") } else { String::new() };
         let total = |revenue| format!("a revenue of {}{sellers}, from {first} to {last}", money(revenue, currency));
         totals.extend(revenue.parse().ok().map(total));
@@ -119,6 +123,11 @@ pub async fn trial(
                  coalesce, or leave them out with `is not null`",
                 left_out.join(" and ")
             )
+        }),
+        zero_dates: (has_sales_without_day && shape.may_drop_zero_dates()).then(|| {
+            "sales without a day pass the query's condition on their time. A zero date is null here, so holdfast may drop them; leave \
+             them out with `> '0000-00-00'`"
+                .to_owned()
         }),
     }
 }

@@ -80,6 +80,22 @@ def the_rows_of_a_renamed_schema_move_to_its_new_name(shop: Shop) -> None:
     has_each_tenants_rows(shop)
 
 
+@case(TENANTS + "update t1.orders set at = '2020-01-31'")
+def a_renamed_schema_puts_archived_rows_in_doubt_and_none_counts_twice(shop: Shop) -> None:
+    use_tenants(shop)
+    shop.table_keys, shop.owner = "archived_after_days = 20", "shop"
+    shop.configure()
+    refusal = shop.holdfast.run("config", "check", "--config", shop.holdfast.config).stderr
+    require("must be the table's `partition_by`" in refusal, f"another owner is not refused: {refusal}")
+    shop.owner = "tenant"
+    shop.start()
+    shop.run("alter schema t1 rename to t5")
+    total = "select sum(n) from sales_day"
+    shop.holdfast.until("the doubt", lambda: "old-row-ambiguous" in str(shop.holdfast.query(total)["quality"]))
+    shop.holdfast.command("source", "shop", "reread")
+    has_each_tenants_rows(shop)
+
+
 @case(
     f"""{ALL_TABLES} {tenant(2)} create schema t1; create schema parts;
     create table t1.orders ({COLUMNS}, primary key (id)) partition by hash (id);

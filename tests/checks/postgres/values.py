@@ -321,6 +321,22 @@ def the_last_update_of_a_purged_row_is_in_doubt_if_the_source_went_on_without_it
     has_old_days_in_doubt(shop)
 
 
+def unpublished_for_a_while(name: str, there: str, back: str) -> None:
+    @case(BY_TIME, f"the last update of a purged row is in doubt if {name}")
+    def steps(shop: Shop) -> None:
+        shop.table_keys = "archived_after_days = 20"
+        shop.truth = "(table orders union all table archive) as both_tables"
+        shop.start()
+        shop.run(f"alter publication holdfast {there}; {UPDATE_AND_PURGE}; alter publication holdfast {back}")
+        has_old_days_in_doubt(shop)
+
+
+unpublished_for_a_while("its table was unpublished", "drop table orders", "add table orders")
+unpublished_for_a_while(
+    "only inserts were published", "set (publish = 'insert')", "set (publish = 'insert, update, delete, truncate')"
+)
+
+
 WITH_UNUSED = f"""create table orders (unused int, {COLUMNS}, primary key (id)); create table archive ({COLUMNS});
     insert into orders select 0, n, 1, 'paid', 9, '2020-01-31' from generate_series(900, 902) n;
     {full("orders")} create publication holdfast for all tables"""

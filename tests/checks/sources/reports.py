@@ -214,7 +214,8 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
         "amount > 0": "unsure: the query also gives",
         "paid_on is not null and sign(amount) = 1": "unsure: holdfast computes these by its own rules",
     }
-    for condition, warning in warnings.items():
+
+    def check(condition: str, warning: str | None) -> None:
         file.write_text(payouts.format(condition))
         done = subprocess.run(
             [binary, "init", shop.url, "--sql", file, "--output", "-"], capture_output=True, text=True, check=True
@@ -223,6 +224,14 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
         is_shown = "may differ from the database's" in done.stdout or "unconfirmed = true" in done.stdout
         if not is_said == is_shown == bool(warning):
             raise FailureError(f"with {condition}, the warning should be {warning}: {done.stderr}{done.stdout}")
+
+    for condition, warning in warnings.items():
+        check(condition, warning)
+    if not shop.is_postgres:
+        shop.database.sql("insert ignore into payouts values (1, '0000-00-00', 999)")
+        check("paid_on is not null", "unsure: sales without a day pass")
+        check("paid_on > '0000-00-00'", None)
+        shop.database.sql("delete from payouts where amount = 999")
 
 
 def check_doubts(shop: Marketplace, binary: str, file: Path) -> None:

@@ -70,17 +70,23 @@ impl ReportShape<'_> {
         format!("with holdfast_report ({}) as ({}\n)", names.join(", "), self.report.written)
     }
 
-    /// One row for each currency: that, the number of sellers, the first and last day, the revenue, and what no dashboard shows.
+    /// One row for each currency: that, the number of sellers, the first and last day, the revenue, what no dashboard shows, and
+    /// how much of that has no day.
     pub fn trial_query(&self) -> String {
-        let needed = [self.time.value].into_iter().chain(self.seller.value).map(|at| format!("c{at} is not null"));
-        let is_shown = Vec::from_iter(needed).join(" and ");
+        let has_day = match self.report.server {
+            SourceKind::Postgres => format!("c{} is not null", self.time.value),
+            _ => format!("coalesce(year(c{}), 0) > 0", self.time.value),
+        };
+        let has_seller = self.seller.value.map(|at| format!(" and c{at} is not null")).unwrap_or_default();
+        let is_shown = format!("{has_day}{has_seller}");
         let shown = |value: String| format!("case when {is_shown} then {value} end");
         let day = shown(format!("cast(c{} as date)", self.time.value));
         let amount = format!("c{}", self.values[0].column);
         let currency = self.currency.value.map_or("''".into(), |column| format!("c{column}"));
         let sellers = self.seller.value.map_or("1".into(), |at| format!("count(distinct {})", shown(format!("c{at}"))));
         let groups = clause("group by", &Vec::from_iter(self.currency.value.map(|_| "1 order by 1".to_owned())), "");
-        let sums = format!("sum({}), sum(case when not ({is_shown}) then {amount} end)", shown(amount.clone()));
+        let unless = |condition: &str| format!("sum(case when not ({condition}) then {amount} end)");
+        let sums = format!("sum({}), {}, {}", shown(amount.clone()), unless(&is_shown), unless(&has_day));
         let selected = format!("{currency}, {sellers}, min({day}), max({day}), {sums}");
         format!("{} select {selected} from holdfast_report{groups} limit 10", self.as_with_query())
     }

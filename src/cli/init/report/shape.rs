@@ -246,6 +246,7 @@ impl<'a> ReportShape<'a> {
     pub fn new(report: &'a Report, tables: &'a [ReadTable], choices: &ColumnChoices) -> Result<Self, String> {
         let (scope, mut remarks) = (ReportScope::new(report, tables), ReportRemarks::default());
         let mut query = dialect::rewritten(report, &scope, &mut remarks)?;
+        remarks.zones = times::selected_zones(&report.query);
         expand_star(&mut query);
         if query.limit_clause.is_some() || query.fetch.is_some() {
             return Err("leave its limit out: a dashboard has all sellers and days".into());
@@ -325,6 +326,12 @@ impl<'a> ReportShape<'a> {
     fn zero_dates(&self) -> Option<String> {
         let time = &self.columns[self.time.value].expr;
         times::zero_date_remark(self.report, &self.scope, within_day(time).unwrap_or(time))
+    }
+
+    /// A zero date passes `is not null` in the database, and is null here. So the view lacks such a sale, and cannot say so.
+    pub fn may_drop_zero_dates(&self) -> bool {
+        let time = &self.columns[self.time.value].expr;
+        self.report.server != SourceKind::Postgres && times::tests_day(self.report, &self.scope, time)
     }
 
     fn ignored_currency(&self) -> Option<String> {
@@ -435,12 +442,20 @@ impl<'a> ReportShape<'a> {
 
     /// Names the values that the dashboard lacks.
     pub fn left_out(&self) -> Option<String> {
-        let is_left_out =
-            |at: &usize| self.columns[*at].is_aggregate && self.values.iter().all(|value| value.column != *at);
+        let is_of_sales = self.form == RowsForm::Sales;
+        let is_value = |at: usize| match &self.columns[at] {
+            column if !is_of_sales => column.is_aggregate,
+            _ if self.groups().chain(self.seller.value).chain([self.time.value]).any(|role| role == at) => false,
+            column => column.may_be_amount(),
+        };
+        let is_left_out = |at: &usize| is_value(*at) && self.values.iter().all(|value| value.column != *at);
         let names: Vec<&String> =
             (0..self.columns.len()).filter(is_left_out).map(|at| &self.columns[at].written).collect();
-        (!names.is_empty())
-            .then(|| format!("the dashboard lacks {}, which cannot be added up over days", listed(&names)))
+        let why = match is_of_sales {
+            true => "since the query gives rows and not sums. To get more values, sum them in its last select",
+            false => "which cannot be added up over days",
+        };
+        (!names.is_empty()).then(|| format!("the dashboard lacks {}, {why}", listed(&names)))
     }
 
     pub fn value_names(&self) -> String {

@@ -114,6 +114,28 @@ fn a_report_over_one_table_becomes_a_view_too_since_its_time_may_be_null_later()
 }
 
 #[test]
+fn a_time_that_is_selected_in_another_zone_than_the_dashboards_is_named() {
+    let is_named = |zone: &str, sql: &str| defined_in(zone, SourceKind::Postgres, sql).contains("are shifted");
+    let grouped = "select seller_id, (seen_at at time zone 'Asia/Tokyo')::date, sum(total) from orders group by 1, 2";
+    let nested = "with d as (select seller_id, paid_at at time zone 'UTC' at time zone 'Asia/Tokyo' as paid, total from orders) \
+                  select seller_id, paid, total from d";
+    for sql in [grouped, nested] {
+        assert!(is_named("UTC", sql) && !is_named("Asia/Tokyo", sql), "{sql}");
+    }
+    assert!(!is_named("UTC", &sales_where("seen_at at time zone 'Asia/Tokyo' > '2026-01-01'")));
+}
+
+#[test]
+fn the_other_numbers_of_a_report_without_sums_are_named() {
+    assert_has(
+        "with d as (select seller_id, date(paid_at) as day, sum(total) as revenue, count(*) as sold from orders group by 1, 2) \
+         select seller_id, day, revenue, sold from d",
+        &["the dashboard lacks 'sold', since the query gives rows"],
+    );
+    assert_has("select seller_id, paid_at, total, id, status from orders", &["!lacks"]);
+}
+
+#[test]
 fn mysql_compares_rounded_doubles_to_their_digits_which_is_named() {
     let is_named = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition)).contains("unsure:");
     assert!(is_named("round(share, 2) + 0.1 >= total") && is_named("floor(share) + 0.1 + 0.2 = 0.3"));

@@ -8,14 +8,14 @@ use std::ops::ControlFlow;
 use chrono::NaiveDate;
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{
-    BinaryOperator, DataType, DateTimeField, Expr, TypedString, Value, ValueWithSpan, visit_expressions,
-    visit_expressions_mut,
+    BinaryOperator, DataType, DateTimeField, Expr, Query, SelectItem, TypedString, Value, ValueWithSpan, Visit,
+    Visitor, visit_expressions, visit_expressions_mut,
 };
 
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
-use super::syntax::{as_number, as_text, as_value, bare, call, is_constant};
+use super::syntax::{any_part, as_number, as_text, as_value, bare, call, is_constant, selects};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
@@ -44,6 +44,64 @@ pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), Str
         )),
         None => Err(format!("in {expr}, cast {timestamp} to timestamptz or to timestamp, so that its type is known")),
     }
+}
+
+#[derive(Default)]
+struct SelectedZones(BTreeSet<String>);
+
+impl SelectedZones {
+    /// Of `x at time zone 'a' at time zone 'b'`, only the last one counts.
+    fn add(&mut self, selected: &Expr) {
+        let mut first_zones = Vec::new();
+        let _ = visit_expressions(selected, |expr| {
+            let zone = match expr {
+                Expr::AtTimeZone { timestamp, time_zone } => {
+                    first_zones.push(std::ptr::from_ref(bare(timestamp)));
+                    Some(&**time_zone).filter(|_| !first_zones.contains(&std::ptr::from_ref(expr)))
+                }
+                _ => arguments_of(expr, &["convert_tz"]).last().copied(),
+            };
+            self.0.extend(zone.map(|zone| as_text(zone).map_or_else(|| zone.to_string(), str::to_owned)));
+            ControlFlow::<()>::Continue(())
+        });
+    }
+}
+
+impl Visitor for SelectedZones {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
+        for item in selects(&query.body).into_iter().flat_map(|select| &select.projection) {
+            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+                self.add(expr);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Also of its subqueries, since any of their times may become that of the sales.
+pub fn selected_zones(query: &Query) -> BTreeSet<String> {
+    let mut zones = SelectedZones::default();
+    let _ = query.visit(&mut zones);
+    zones.0
+}
+
+/// Has the query a condition on a column that `day` is made of?
+pub fn tests_day(report: &Report, scope: &ReportScope<'_>, day: &Expr) -> bool {
+    let is_own = |found: &FoundColumn<'_>| {
+        any_part(day, |part| scope.columns(part).iter().any(|own| std::ptr::eq(own.column, found.column)))
+    };
+    let tested = visit_expressions(&report.query, |expr| {
+        let operands = match expr {
+            Expr::IsNull(value) | Expr::IsNotNull(value) => vec![&**value],
+            _ => compared(expr),
+        };
+        let is_tested =
+            operands.into_iter().any(|operand| any_part(operand, |part| scope.columns(part).iter().any(is_own)));
+        if is_tested { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    tested.is_break()
 }
 
 /// PostgreSQL takes '+08:00' for eight hours behind UTC, and 'CET' for an offset without summer time.

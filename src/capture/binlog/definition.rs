@@ -198,29 +198,43 @@ fn known_changes(mut words: Words<'_>) -> Option<Vec<TableChange>> {
         }
         // These are logged as text only if they changed rows: `select` by a function, MariaDB's `analyze` by what follows it.
         "insert" | "update" | "delete" | "replace" | "load" | "with" | "select" | "do" | "call" | "analyze" => {
-            let qualifiers = all.windows(2).filter(|pair| pair[1] == Word::Sign('.')).filter_map(|pair| pair[0].name());
-            let all_named = qualifiers.chain([words.statement.database.as_str()]).map(str::to_owned);
             let written = only_written(verb, words.at(words.rest));
-            let databases = written.map_or_else(|| all_named.collect(), |table| vec![table.database]);
+            let databases = written.map_or_else(|| named_databases(words.statement), |table| vec![table.database]);
             Some(vec![TableChange::LoggedAsText { databases, text: words.statement.shown() }])
         }
         _ => None,
     }
 }
 
-/// The table of pt-table-checksum, if a statement writes only to it. Any other table may have triggers.
-fn only_written(verb: &str, mut words: Words<'_>) -> Option<TableName> {
-    /// Any other word before a parenthesis may be a stored function.
+/// With the one in use.
+fn named_databases(statement: &LoggedStatement) -> Vec<String> {
+    let qualifiers = statement.words.windows(2).filter(|pair| pair[1] == Word::Sign('.'));
+    qualifiers.filter_map(|pair| pair[0].name()).chain([statement.database.as_str()]).map(str::to_owned).collect()
+}
+
+fn may_call_stored_function(words: &[Word]) -> bool {
     const BUILT_IN: &str = "values select where and or not in index count sum min max coalesce isnull lower conv bit_xor cast \
         convert crc32 md5 sha1 concat concat_ws lpad right substring round now unix_timestamp";
+    words
+        .windows(2)
+        .any(|pair| pair[1] == Word::Sign('(') && pair[0].name().is_some() && !is_listed(BUILT_IN, pair[0].keyword()))
+}
+
+/// The table of a `delete from`. The server lets neither a trigger nor a function of that statement write to it.
+pub fn purged_table(statement: &LoggedStatement) -> Option<TableName> {
+    let mut words = Words { rest: &statement.words, statement };
+    let is_delete = statement.is_certain && words.take(&["delete"]);
+    while words.take_any("low_priority quick ignore") {}
+    (is_delete && words.take(&["from"])).then(|| words.table())?
+}
+
+/// The table of pt-table-checksum, if a statement writes only to it. Any other table may have triggers.
+fn only_written(verb: &str, mut words: Words<'_>) -> Option<TableName> {
     while words.take_any("low_priority high_priority delayed quick ignore into from") {}
     let table = words.table().filter(|name| words.statement.is_certain && name.table.starts_with("checksum"))?;
     let is_alone =
         matches!((verb, words.keyword(0)), ("insert" | "replace", _) | ("update", "set") | ("delete", "where"));
-    let is_call = |pair: &[Word]| {
-        pair[1] == Word::Sign('(') && pair[0].name().is_some() && !is_listed(BUILT_IN, pair[0].keyword())
-    };
-    (is_alone && !words.rest.windows(2).any(is_call)).then_some(table)
+    (is_alone && !may_call_stored_function(words.rest)).then_some(table)
 }
 
 /// `words` follow the statement's verb.
@@ -242,7 +256,11 @@ fn created(mut words: Words<'_>, replaces: bool) -> Option<Vec<TableChange>> {
     };
     let dropped = replaces.then(|| TableChange::Dropped(name.clone()));
     let created = TableChange::Created { name, is_conditional, columns: columns.unwrap_or(NewColumns::Unknown) };
-    Some(dropped.into_iter().chain([created]).collect())
+    // A session that logs rows leaves the `select` out.
+    let calls = words.after("select").filter(|selected| may_call_stored_function(selected.rest)).map(|_| {
+        TableChange::LoggedAsText { databases: named_databases(words.statement), text: words.statement.shown() }
+    });
+    Some(dropped.into_iter().chain([created]).chain(calls).collect())
 }
 
 /// `create [unique] index i on table (…)`

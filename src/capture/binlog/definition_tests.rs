@@ -14,6 +14,16 @@ fn orders() -> TableName {
 }
 
 #[test]
+fn a_function_or_a_trigger_of_a_logged_statement_may_write_to_any_table_but_the_purged_one() {
+    let is_text = |text: &str| of(text).iter().any(|change| matches!(change, TableChange::LoggedAsText { .. }));
+    assert!(is_text("create table copy select refund(50) a"));
+    assert!(!is_text("create table copy (id int(9)) select count(*) as id from orders"));
+    let purged = |text: &str| purged_table(&LoggedStatement::usual(text));
+    assert_eq!(purged("delete quick from `orders` where id < 9"), Some(orders()));
+    assert_eq!([purged("delete o from orders o"), purged("update orders set total = 1")], [None, None]);
+}
+
+#[test]
 fn statements_that_define_no_table_change_nothing() {
     for text in [
         "drop temporary table orders",

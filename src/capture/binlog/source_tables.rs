@@ -107,8 +107,12 @@ impl SourceTables {
     }
 
     /// The `[[table]]`s with a table in one of these databases whose statements are skipped at this place of the log.
-    pub fn skipping_in(&self, databases: &[String], at: Position) -> Vec<usize> {
-        self.targets(|table| at < table.since && databases.iter().any(|it| self.case.is_same(&table.name.database, it)))
+    pub fn skipping_in(&self, databases: &[String], apart_from: Option<&TableName>, at: Position) -> Vec<usize> {
+        self.targets(|table| {
+            at < table.since
+                && databases.iter().any(|database| self.case.is_same(&table.name.database, database))
+                && apart_from.is_none_or(|other| !table.name.is(other, self.case))
+        })
     }
 
     /// For checkpoints.

@@ -208,11 +208,11 @@ impl TableMapping {
         first
     }
 
-    /// A `delete` writes no row, whichever it purges.
     fn note_skipped_statement(&mut self, statement: &LoggedStatement, change: &TableChange, at: Position) {
         let TableChange::LoggedAsText { databases, .. } = change else { return };
-        if statement.words.first().is_none_or(|verb| verb.keyword() != "delete") {
-            self.sources.skipping_in(databases, at).into_iter().for_each(|target| self.skipped.add_unseen(target));
+        let purged = definition::purged_table(statement);
+        for target in self.sources.skipping_in(databases, purged.as_ref(), at) {
+            self.skipped.add_unseen(target);
         }
     }
 

@@ -36,6 +36,9 @@ pub struct TableFingerprint {
     /// Of a table that archives, by oid: a hash of each way in which the relation is published, and of the schema's name that its rows get.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     publications: BTreeMap<u32, BTreeSet<u64>>,
+    /// Likewise: a hash of each such name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    schemas: BTreeSet<u64>,
     /// By the oid of a relation whose rewrites can be judged.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     files: BTreeMap<u32, RelationFile>,
@@ -157,6 +160,7 @@ impl TableFingerprint {
     pub fn note_publication(&mut self, now: &TableSetup<'_>) {
         let oids = now.trees.iter().flat_map(|tree| &tree.relations).copied();
         self.published_by_parent = oids.filter(|oid| !now.publishes_alone(&now.catalog.relations[oid])).collect();
+        self.schemas = now.trees.iter().filter_map(|tree| Some(hash(&tree.schema_value()?))).collect();
         let Some(own) = now.catalog.publication(now.publication) else { return };
         for tree in now.trees {
             for oid in &tree.relations {
@@ -174,7 +178,8 @@ impl TableFingerprint {
         let has_changed = |(oid, before): (&u32, &BTreeSet<u64>)| {
             !before.is_empty() && self.publications.get(oid).is_some_and(|now| now.is_disjoint(before))
         };
-        earlier.publications.iter().any(has_changed)
+        // A schema that is gone may only have a name outside the pattern, and come back under a third one.
+        earlier.publications.iter().any(has_changed) || !earlier.schemas.is_subset(&self.schemas)
     }
 
     /// An error says why it does not hold any more. Otherwise it holds if the relations that are returned are empty.

@@ -105,10 +105,10 @@ pub async fn trial(
     };
     let money = |amount: f64, currency: &str| format!("{amount:.2} {currency}").trim_end().to_owned();
     let (mut totals, mut left_out) = (Vec::new(), Vec::new());
-    let mut has_sales_without_day = false;
+    let mut has_zero_dates = false;
     for row in &rows {
-        let [currency, sellers, first, last, revenue, unshown, without_day] = &row[..] else { continue };
-        has_sales_without_day |= without_day.parse().is_ok_and(|amount: f64| amount != 0.0);
+        let [currency, sellers, first, last, revenue, unshown, zero_dates] = &row[..] else { continue };
+        has_zero_dates |= zero_dates != "0";
         let sellers = if shape.seller.value.is_some() { format!(" of {sellers} sellers") } else { String::new() };
         let total = |revenue| format!("a revenue of {}{sellers}, from {first} to {last}", money(revenue, currency));
         totals.extend(revenue.parse().ok().map(total));
@@ -117,15 +117,15 @@ pub async fn trial(
     let totals = if totals.is_empty() { "no revenue now".into() } else { totals.join("; ") };
     TrialResult {
         sentence: format!("In the database it gives {totals}."),
-        left_out: (!left_out.is_empty()).then(|| {
+        left_out: (!left_out.is_empty() && !has_zero_dates).then(|| {
             format!(
                 "the query also gives {} without a seller or a day, which no dashboard shows. Give those sales one with \
                  coalesce, or leave them out with `is not null`",
                 left_out.join(" and ")
             )
         }),
-        zero_dates: (has_sales_without_day && shape.may_drop_zero_dates()).then(|| {
-            "sales without a day pass the query's condition on their time. A zero date is null here, so holdfast may drop them; leave \
+        zero_dates: has_zero_dates.then(|| {
+            "the query gives sales without a day, which may have zero dates. Those are null here, so holdfast may drop them; leave \
              them out with `> '0000-00-00'`"
                 .to_owned()
         }),

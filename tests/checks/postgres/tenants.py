@@ -94,6 +94,9 @@ def a_renamed_schema_puts_archived_rows_in_doubt_and_none_counts_twice(shop: Sho
     shop.holdfast.until("the doubt", lambda: "old-row-ambiguous" in str(shop.holdfast.query(total)["quality"]))
     shop.holdfast.command("source", "shop", "reread")
     has_each_tenants_rows(shop)
+    shop.run("alter schema t5 rename to gone")
+    shop.holdfast.until("another doubt", lambda: "old-row-ambiguous" in str(shop.holdfast.query(total)["quality"]))
+    shop.holdfast.end()
 
 
 @case(

@@ -229,7 +229,7 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
         check(condition, warning)
     if not shop.is_postgres:
         shop.database.sql("insert ignore into payouts values (1, '0000-00-00', 999)")
-        check("paid_on is not null", "unsure: sales without a day pass")
+        check("paid_on is not null", "which may have zero dates")
         check("paid_on > '0000-00-00'", None)
         shop.database.sql("delete from payouts where amount = 999")
 

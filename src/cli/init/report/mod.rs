@@ -21,6 +21,7 @@ mod padding;
 mod quotients;
 mod remarks;
 pub mod shape;
+mod shifts;
 mod source_types;
 mod subqueries;
 mod syntax;

@@ -2,11 +2,10 @@
 //!
 //! Invariant: whatever may make a figure differ from the database's is no mere note.
 
-use std::collections::BTreeSet;
-
 use holdfast_model::window::Calendar;
 
 use super::clock_changes::ClockDependence;
+use super::shifts::TimeShifts;
 
 #[derive(Debug, Default)]
 pub struct ReportRemarks {
@@ -16,19 +15,11 @@ pub struct ReportRemarks {
     pub roundings: Vec<String>,
     pub differences: Vec<String>,
     pub clocks: ClockDependence,
-    /// The zones into which selected times are converted, as the query writes them.
-    pub zones: BTreeSet<String>,
+    pub shifts: TimeShifts,
 }
 
 impl ReportRemarks {
     pub fn differences_in(&self, calendar: &Calendar) -> Vec<String> {
-        let own = calendar.name();
-        let other_zones = self.zones.iter().filter(|zone| !zone.eq_ignore_ascii_case(own)).map(|zone| {
-            format!(
-                "the query selects times in the zone {zone}, and the dashboard takes them for times in {own}. So its hours and its \
-                 \"today\" are shifted; give --timezone the same name, such as Europe/Berlin"
-            )
-        });
-        self.differences.iter().cloned().chain(self.clocks.differences_in(calendar)).chain(other_zones).collect()
+        [self.differences.clone(), self.clocks.differences_in(calendar), self.shifts.differences_in(calendar)].concat()
     }
 }

@@ -13,6 +13,7 @@ use super::kinds::{ReportScope, ValueKind};
 use super::nulls::RequiredTables;
 use super::quotients::rounds_total_to_cents;
 use super::remarks::ReportRemarks;
+use super::shifts::TimeShifts;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select, selects};
 use super::{ReadTable, Report, dialect, times};
 use crate::ingest_file::listed;
@@ -246,7 +247,7 @@ impl<'a> ReportShape<'a> {
     pub fn new(report: &'a Report, tables: &'a [ReadTable], choices: &ColumnChoices) -> Result<Self, String> {
         let (scope, mut remarks) = (ReportScope::new(report, tables), ReportRemarks::default());
         let mut query = dialect::rewritten(report, &scope, &mut remarks)?;
-        remarks.zones = times::selected_zones(&report.query);
+        remarks.shifts = TimeShifts::of(&report.query);
         expand_star(&mut query);
         if query.limit_clause.is_some() || query.fetch.is_some() {
             return Err("leave its limit out: a dashboard has all sellers and days".into());
@@ -329,7 +330,7 @@ impl<'a> ReportShape<'a> {
     }
 
     /// A zero date passes `is not null` in the database, and is null here. So the view lacks such a sale, and cannot say so.
-    pub fn may_drop_zero_dates(&self) -> bool {
+    pub(super) fn may_drop_zero_dates(&self) -> bool {
         let time = &self.columns[self.time.value].expr;
         self.report.server != SourceKind::Postgres && times::tests_day(self.report, &self.scope, time)
     }

@@ -122,6 +122,12 @@ fn a_time_that_is_selected_in_another_zone_than_the_dashboards_is_named() {
     for sql in [grouped, nested] {
         assert!(is_named("UTC", sql) && !is_named("Asia/Tokyo", sql), "{sql}");
     }
+    let moved =
+        |by: &str| format!("select seller_id, (seen_at + interval '{by}')::date, sum(total) from orders group by 1, 2");
+    for (by, is_shift) in [("8 hours", true), ("330 minutes", true), ("1 month", false)] {
+        assert_eq!(is_named("UTC", &moved(by)), is_shift, "{}", defined(&moved(by)));
+    }
+    assert!(defined(&moved("05:30")).starts_with("error"));
     assert!(!is_named("UTC", &sales_where("seen_at at time zone 'Asia/Tokyo' > '2026-01-01'")));
 }
 
@@ -383,6 +389,10 @@ fn a_zero_date_of_mysql_is_null_and_a_test_that_may_meet_one_is_named() {
     {
         assert!(of(condition).contains("from null in 'seen_at'."), "{condition}: {}", of(condition));
     }
+    for condition in ["paid_at is null or paid_at > '2026-01-01'", "date(paid_at) is null", "not paid_at is not null"] {
+        assert!(of(condition).contains("from null in 'paid_at'."), "{condition}: {}", of(condition));
+    }
+    assert!(!of("paid_at is not null").contains("zero date"));
     assert!(of("seen_at in ('0000-00-00')").contains("only by =, <> or >"));
     assert!(!of("refunded is null and paid_at >= '2026-01-01'").contains("zero date"));
 }

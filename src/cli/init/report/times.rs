@@ -8,14 +8,14 @@ use std::ops::ControlFlow;
 use chrono::NaiveDate;
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{
-    BinaryOperator, DataType, DateTimeField, Expr, Query, SelectItem, TypedString, Value, ValueWithSpan, Visit,
-    Visitor, visit_expressions, visit_expressions_mut,
+    BinaryOperator, DataType, DateTimeField, Expr, TypedString, UnaryOperator, Value, ValueWithSpan, visit_expressions,
+    visit_expressions_mut,
 };
 
 use super::Report;
 use super::kinds::{FoundColumn, ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
-use super::syntax::{any_part, as_number, as_text, as_value, bare, call, is_constant, selects};
+use super::syntax::{any_part, as_number, as_text, as_value, bare, call, is_constant};
 use crate::ingest_file::listed;
 use crate::init::survey::SourceType;
 
@@ -44,47 +44,6 @@ pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), Str
         )),
         None => Err(format!("in {expr}, cast {timestamp} to timestamptz or to timestamp, so that its type is known")),
     }
-}
-
-#[derive(Default)]
-struct SelectedZones(BTreeSet<String>);
-
-impl SelectedZones {
-    /// Of `x at time zone 'a' at time zone 'b'`, only the last one counts.
-    fn add(&mut self, selected: &Expr) {
-        let mut first_zones = Vec::new();
-        let _ = visit_expressions(selected, |expr| {
-            let zone = match expr {
-                Expr::AtTimeZone { timestamp, time_zone } => {
-                    first_zones.push(std::ptr::from_ref(bare(timestamp)));
-                    Some(&**time_zone).filter(|_| !first_zones.contains(&std::ptr::from_ref(expr)))
-                }
-                _ => arguments_of(expr, &["convert_tz"]).last().copied(),
-            };
-            self.0.extend(zone.map(|zone| as_text(zone).map_or_else(|| zone.to_string(), str::to_owned)));
-            ControlFlow::<()>::Continue(())
-        });
-    }
-}
-
-impl Visitor for SelectedZones {
-    type Break = ();
-
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-        for item in selects(&query.body).into_iter().flat_map(|select| &select.projection) {
-            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
-                self.add(expr);
-            }
-        }
-        ControlFlow::Continue(())
-    }
-}
-
-/// Also of its subqueries, since any of their times may become that of the sales.
-pub fn selected_zones(query: &Query) -> BTreeSet<String> {
-    let mut zones = SelectedZones::default();
-    let _ = query.visit(&mut zones);
-    zones.0
 }
 
 /// Has the query a condition on a column that `day` is made of?
@@ -240,12 +199,31 @@ pub fn zero_date_to_null(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(),
     Ok(())
 }
 
-/// Of MySQL. Names the report's columns of times, apart from `day`.
+/// The operands whose null may make this true, or give it a value.
+fn null_takers(expr: &Expr) -> Vec<&Expr> {
+    match expr {
+        Expr::IsNull(value) | Expr::UnaryOp { op: UnaryOperator::Not, expr: value } => vec![value],
+        Expr::IsFalse(value) | Expr::IsNotTrue(value) | Expr::IsNotFalse(value) | Expr::IsUnknown(value) => vec![value],
+        Expr::BinaryOp { left, op: BinaryOperator::Spaceship, right } => vec![left, right],
+        Expr::BinaryOp { left, op: BinaryOperator::Eq, right }
+            if is_zero_date(right) || as_number(right) == Some("0") =>
+        {
+            vec![left]
+        }
+        _ => arguments_of(expr, &["coalesce", "ifnull", "isnull"]),
+    }
+}
+
+/// Of MySQL. Names the report's columns of times; that of `day` only if the query looks for its nulls.
 pub fn zero_date_remark(report: &Report, scope: &ReportScope<'_>, day: &Expr) -> Option<String> {
     let own = scope.column(day);
     let is_day = |found: &FoundColumn<'_>| own.is_some_and(|own| std::ptr::eq(own.column, found.column));
+    let has_day = |operand: &Expr| any_part(operand, |part| scope.columns(part).iter().any(is_day));
     let mut names = BTreeSet::new();
     let _ = visit_expressions(&report.query, |expr| {
+        if null_takers(expr).into_iter().any(has_day) {
+            names.extend(own.map(|own| own.column.name.clone()));
+        }
         if scope.kind(expr).is_some_and(ValueKind::is_time) {
             names.extend(scope.columns(expr).iter().filter(|it| !is_day(it)).map(|it| it.column.name.clone()));
         }

@@ -157,6 +157,8 @@ impl Client {
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(Duration::from_secs(60))
+            // The server closes an idle connection after 75 s. This runtime sleeps between requests, and would not notice.
+            .pool_idle_timeout(Duration::from_secs(30))
             .build();
         Self { runtime, http: Http { http: http.expect("a client"), url } }
     }

@@ -135,7 +135,11 @@ impl TopicReader {
         let table = &self.rules.table;
         let mut needed = table.row_key().map(|at| &table.columns[at]);
         if let Some(column) = needed.find(|column| key.0.iter().all(|(name, _)| column.fits(name).is_none())) {
-            return Err(format!("it is a tombstone without a delete before it, and its key has no '{}'", column.name));
+            return Err(format!(
+                "it is a tombstone without a delete before it, and its key has no '{}'; if Debezium unwraps it, set \
+                 delete.tombstone.handling.mode=rewrite",
+                column.name
+            ));
         }
         if self.entries.iter().any(|entry| entry.tables.is_some()) {
             return Err("it is a tombstone without a delete before it, and names no table".into());

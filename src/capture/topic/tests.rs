@@ -212,6 +212,8 @@ fn a_value_is_read_exactly_or_refused() {
         ),
         (r#""-250000000.500000000000000000000000000000""#, "decimal(12,2)", None, None, Ok("-250000000.5")),
         (r#""2026-11-22T10:00:00Z""#, "timestamp", named("io.debezium.time.IsoTimestamp"), None, Ok(NINE)),
+        (r#""2026-11-22T10:00:00Z""#, "timestamp", None, Some(ValueUnit::Local), Ok(NINE)),
+        (r#""2026-11-22Z""#, "date", None, None, Ok(r#""2026-11-22""#)),
         (r#""2026-11-22Z""#, "date", named("io.debezium.time.IsoDate"), None, Ok(r#""2026-11-22""#)),
         ("1795341600000", "timestamp", named(CONNECT_TIMESTAMP), None, Ok(NINE)),
         ("1795341600000", "timestamp", named("org.example.Timestamp"), None, Err("not known")),

@@ -23,7 +23,7 @@ const FORM: &str = "write it as kafka://host:9092/topic, or kafka://user@host:90
 
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct TopicFlags {
-    /// What a column's numbers mean, if messages have no schema: s, ms, us, ns, local_ms, local_us, local_ns or days; may be repeated.
+    /// What a column's numbers mean, if messages have no schema: s, ms, us, ns, local_ms, local_us, local_ns or days; or local for texts; may be repeated.
     #[arg(long, value_name = "COLUMN=UNIT", value_parser = unit, help_heading = "Topics")]
     unit: Vec<(String, ValueUnit)>,
     /// The schema registry of Avro messages. Its user's password is read from HOLDFAST_REGISTRY_PASSWORD.

@@ -22,6 +22,8 @@ pub enum ValueUnit {
     LocalMs,
     LocalUs,
     LocalNs,
+    /// A text is a local time, though it ends with `Z`.
+    Local,
     /// A text without an offset is in UTC.
     Utc,
     /// A text is a number's digits, not Base64.

@@ -24,6 +24,7 @@ const NO_SCALE: &str = "it may be Base64, and the message does not say its scale
 const NO_ZONE: &str = "Kafka Connect's Timestamp may be an instant, or a local time of Debezium; give the column the unit \"ms\" or \"local_ms\"";
 const NO_MEANING: &str = "its logical type is not known; name its unit in [source.kafka] units, or make it a text";
 const NO_NUMBER: &str = "it is not a number that the column can hold";
+const NO_DIGITS: &str = "it is not a number. If it is Debezium's Base64, turn the converter's schemas on, or set decimal.handling.mode=string";
 const NO_TIME: &str = "it is not a time between the years 1 and 9999, in whole microseconds";
 
 /// A value that fits its column. Times are in UTC.
@@ -163,7 +164,10 @@ impl FieldReader<'_> {
             (Some(FieldForm::Bytes), _) => return Err(NO_SCALE),
             // "1234" is the Base64 of a number, too.
             (None, _) if json.is_string() && self.may_be_base64(text) => return Err(NO_SCALE),
-            _ => exact_number(text).or_else(|| exact_number(without_last_zeros(text)?)).ok_or(NO_NUMBER)?,
+            _ => exact_number(text).or_else(|| exact_number(without_last_zeros(text)?)).ok_or_else(|| {
+                // As in a message that Debezium has unwrapped.
+                if self.form.is_none() && json.is_string() && bytes(text).is_ok() { NO_DIGITS } else { NO_NUMBER }
+            })?,
         };
         match self.unit() {
             Some(ValueUnit::Unsigned) if number.0 < 0 => {
@@ -192,7 +196,9 @@ impl FieldReader<'_> {
         let text = match (self.form, self.unit) {
             (Some(FieldForm::Unknown(_)), None) => return Err(NO_MEANING),
             (Some(FieldForm::ConnectTimestamp), None) if has_local_times => return Err(NO_ZONE),
-            (Some(FieldForm::LocalText(_)), _) => text.trim_end_matches('Z'),
+            (Some(FieldForm::LocalText(_)), _) | (None, Some(ValueUnit::Local)) => text.trim_end_matches('Z'),
+            // Debezium's `isostring` writes dates so.
+            _ if text.len() == "2026-01-01Z".len() && text.contains('-') => text.trim_end_matches('Z'),
             _ => text,
         };
         let time = match text.parse::<i64>().ok().map(|whole| (whole.into(), 0)).or_else(|| exact_number(text)) {
@@ -217,7 +223,9 @@ fn since_1970((digits, scale): (i128, i32), unit: Option<ValueUnit>) -> Result<P
         Some(ValueUnit::LocalMs) => (1_000_000, ParsedTime::Local),
         Some(ValueUnit::LocalUs) => (1_000, ParsedTime::Local),
         Some(ValueUnit::LocalNs) => (1, ParsedTime::Local),
-        Some(ValueUnit::Utc | ValueUnit::Digits | ValueUnit::Unsigned) | None => return Err(NO_UNIT),
+        Some(ValueUnit::Local | ValueUnit::Utc | ValueUnit::Digits | ValueUnit::Unsigned) | None => {
+            return Err(NO_UNIT);
+        }
     };
     let micros = digits.checked_mul(nanos).and_then(|nanos| scaled((nanos, scale.saturating_add(3)), 0).ok());
     micros.and_then(|it| it.try_into().ok()).map(time).ok_or(NO_TIME)

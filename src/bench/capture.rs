@@ -113,7 +113,7 @@ fn log() -> Result<LogReader> {
     let patterns = vec![TablePattern::parse("shop.orders").map_err(|reason| anyhow!(reason))?];
     let target = TargetTable {
         buffer: RowBuffer::new(table.clone(), PARTITIONS, Tz::UTC),
-        captured: CapturedTable { table, patterns, parent: None, shard: None },
+        captured: CapturedTable::new(table, patterns),
     };
     let start = LogStart {
         log: LogName { prefix: "binlog".into() },

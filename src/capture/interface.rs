@@ -17,6 +17,8 @@ use crate::chunks::key_bound::KeyBound;
 use crate::chunks::seen_changes::{CommittedIds, SeenCommits};
 use crate::compare::skipped_writes::SkippedWrites;
 use crate::join::key_match::KeyMatch;
+use crate::kept::layout::RowKey;
+use crate::kept::old_rows::KeyedChange;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
@@ -103,6 +105,11 @@ pub trait SourceSession: Send + Sync {
 
     /// How the server compares the keys by which the table inherits from its parent.
     fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch>;
+
+    /// The key by which the table's rows have to be kept, since the log lacks its old rows. Only for a table that fits.
+    fn kept_key<'a>(&'a mut self, _table: &'a CapturedTable, _purpose: FitFor) -> Work<'a, Option<RowKey>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// `Blocked`: one of them may exist, and the user cannot read it.
     fn check_readable<'a>(&'a mut self, _tables: &'a BTreeSet<TableName>) -> Work<'a, ()> {
@@ -245,6 +252,8 @@ pub struct CutChanges {
     pub is_commit: bool,
     /// By table.
     pub rows: Vec<Vec<PartitionBuffer>>,
+    /// By table, in place of the rows of those whose rows are kept.
+    pub keyed: BTreeMap<usize, Vec<KeyedChange>>,
     /// Those of these rows, and perhaps others.
     pub ids: CommittedIds,
     pub deletes: Vec<ParentDelete>,

@@ -11,7 +11,8 @@
 //!
 //! `chunks` reads a table while its log is followed.
 //!
-//! For PostgreSQL, `postgres` and `pgoutput` take the places of `mysql` and `binlog`.
+//! For PostgreSQL, `postgres` and `pgoutput` take the places of `mysql` and `binlog`. `kept` has the old rows that its
+//! log may lack.
 //!
 //! While mq refuses batches, they go to the gates of their partitions first, and to mq later
 //! (`source/delivery_service`).
@@ -31,6 +32,7 @@ pub mod checkpoint;
 pub mod chunks;
 pub mod compare;
 pub mod join;
+pub mod kept;
 pub mod log_owner;
 
 pub mod interface;

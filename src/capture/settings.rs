@@ -52,7 +52,7 @@ pub struct Settings {
     pub verify_every: Millis,
     /// The most rows a second that a verification reads from the database (50000; 0: no limit).
     pub verify_rate: u64,
-    /// For the joins of a source's inherited columns ("512MiB"): filters, memtables, and the rows of one cut.
+    /// For the indexes of a source's inherited columns and kept rows ("512MiB"): filters, memtables, and the rows of one cut.
     pub join_memory: ByteSize,
 }
 
@@ -79,7 +79,7 @@ impl Settings {
         Duration::from_millis(rows.saturating_mul(1_000).checked_div(self.verify_rate).unwrap_or(0))
     }
 
-    /// For each of a source's joins. A cut's rows are copied twice on their way into batches.
+    /// For each of a source's indexes. A cut's rows are copied twice on their way into batches.
     pub fn join_limits(&self, joins: usize) -> JoinLimits {
         let all = self.join_memory.bytes();
         JoinLimits { memtable_bytes: all / 16 / joins.max(1), changed_bytes: all / 3 }

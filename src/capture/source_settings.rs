@@ -12,6 +12,7 @@ use holdfast_runtime::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::ZeroDates;
 use crate::rows::shard::SourceShard;
 use crate::rows::table_names::{NameCase, TablePattern};
 use crate::topic::entry::TopicEntry;
@@ -54,6 +55,9 @@ pub struct SourceSettings {
     /// Time zone of `datetime` values, which carry none: an IANA name. Default: that of the `[[table]]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub datetime_zone: Option<String>,
+    /// Only for MySQL. Default: they are null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zero_dates: Option<ZeroDates>,
     /// Only for, and needed by, `kind = "kafka"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka: Option<TopicSettings>,
@@ -92,6 +96,7 @@ impl SourceSettings {
                 publication: None,
                 slot: None,
                 datetime_zone: None,
+                zero_dates: None,
                 kafka: None,
                 dropped,
             },
@@ -155,6 +160,7 @@ impl SourceSettings {
     fn check_keys(&self) -> Result<(), (&'static str, String)> {
         let keys = [
             ("server_id", self.server_id.is_some(), SourceKind::Mysql),
+            ("zero_dates", self.zero_dates.is_some(), SourceKind::Mysql),
             ("publication", self.publication.is_some(), SourceKind::Postgres),
             ("slot", self.slot.is_some(), SourceKind::Postgres),
             ("kafka", self.kafka.is_some(), SourceKind::Kafka),
@@ -166,6 +172,10 @@ impl SourceSettings {
         match () {
             () if self.kind == SourceKind::Kafka && self.kafka.is_none() => {
                 Err(("kind", "it needs [source.kafka], with a `format`: debezium, canal, maxwell or json".into()))
+            }
+            // A row that was counted with null could not be taken back.
+            () if self.zero_dates == Some(ZeroDates::Unreadable) && !self.snapshot => {
+                Err(("zero_dates", "\"unreadable\" needs snapshot = true".into()))
             }
             () if self.slot.as_ref().is_some_and(|slot| *slot != self.slot()) => {
                 Err(("slot", format!("1 to {MOST_NAME_BYTES} lower-case letters, digits and underscores")))
@@ -245,10 +255,10 @@ pub fn captured_tables(
         match tables.iter_mut().find(|known| known.table.name == table.name) {
             Some(known) => known.patterns.push(pattern),
             None => tables.push(CapturedTable {
-                table: table.clone(),
-                patterns: vec![pattern],
-                parent: None,
                 shard: SourceShard::new(catalog, table, &source.name),
+                zero_dates: source.zero_dates.unwrap_or_default(),
+                can_read: source.snapshot,
+                ..CapturedTable::new(table.clone(), vec![pattern])
             }),
         }
     }

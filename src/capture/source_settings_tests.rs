@@ -18,6 +18,7 @@ fn source(tables: &[&str], into: Option<&str>) -> SourceSettings {
         publication: None,
         slot: None,
         datetime_zone: None,
+        zero_dates: None,
         kafka: None,
         dropped: false,
     }

@@ -12,7 +12,6 @@ use futures::future::{self, BoxFuture, FutureExt};
 use holdfast_capture::blocking_error::WorkError;
 use holdfast_capture::capture_service::{self, CaptureHandle, CaptureParts, CaptureReport};
 use holdfast_capture::checkpoint::{Checkpoint, CheckpointStore};
-use holdfast_capture::compare::comparison_service::ComparingThread;
 use holdfast_capture::compare::counted_service::CountedSide;
 use holdfast_capture::rows::captured_table::CapturedTable;
 use holdfast_capture::settings::Settings;
@@ -370,7 +369,6 @@ impl Captures {
             source: source.into(),
             catalog,
             folder: folder.clone(),
-            thread: ComparingThread::Pool,
         })
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_capture::rows::captured_table::CapturedTable;
-use holdfast_capture::source_settings::{SourceSettings, captured_tables};
+use holdfast_capture::source_settings::{SourceKind, SourceSettings, captured_tables};
 use holdfast_config::{Config, Layers, Loaded, SecretError};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::definition_set::SourceSelection;
@@ -48,9 +48,12 @@ impl ConfiguredSources {
         self.sources.get(name).cloned()
     }
 
-    /// Those with inherited columns.
+    /// Those that may have an index: of inherited columns, or of kept rows.
     pub fn joining(&self) -> Vec<Arc<str>> {
-        let joining = self.sources.iter().filter(|(_, source)| source.tables.iter().any(|it| it.table.inherits()));
+        let may_have_index = |it: &ConfiguredSource| {
+            it.source.kind == SourceKind::Postgres || it.tables.iter().any(|captured| captured.table.inherits())
+        };
+        let joining = self.sources.iter().filter(|(_, source)| may_have_index(source));
         joining.map(|(name, _)| name.clone()).collect()
     }
 

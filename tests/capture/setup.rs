@@ -101,6 +101,7 @@ impl Setup {
             publication: None,
             slot: None,
             datetime_zone: None,
+            zero_dates: None,
             kafka: None,
             dropped: false,
         };

@@ -1,6 +1,9 @@
 //! Many shards in many databases are one `[[table]]`: new ones are taken up, and online schema changes go through them
 //! under load.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use crate::services::database::Kind;
 use crate::setup::{Setup, until};
 
@@ -72,5 +75,55 @@ async fn sixty_four_shards_under_load_with_schema_changes_equal_the_database() {
     }
     setup.equals(&select(SHARDS)).await;
     assert_eq!(until(&capture, "following", |report| report.state == "following").await.reason, None);
+    capture.stop().await;
+}
+
+#[actix_rt::test]
+async fn shards_are_read_in_chunks_while_they_change_whether_their_ids_repeat_or_not() {
+    let Some(server) = Kind::MariaDb.start_if_installed(&[]) else { return };
+    // The first three share their ids, and the others have a range each, in no order.
+    let shards = [(0, 700), (0, 40), (300, 700), (90_000, 1_500), (20_000, 1_500), (50_000, 0)];
+    let create = |(shard, (first, rows)): (usize, (usize, usize))| {
+        format!(
+            "create table shop.orders_{shard} {COLUMNS}; insert into shop.orders_{shard} \
+             select {first} + seq, {shard}, seq / 4, '2026-11-22 10:00:00' from shop.seq_0_to_2000 where seq < {rows}"
+        )
+    };
+    let mut setup = Setup::new(server, TABLE, &Vec::from_iter(shards.into_iter().enumerate().map(create)).join("; "));
+    (setup.source.tables, setup.source.into) = (vec!["shop.orders_%".into()], Some("orders".into()));
+    setup.settings.batch_rows = 8;
+    let mut capture = setup.start();
+    let mut progress = BTreeSet::new();
+    for round in 0.. {
+        let report = capture.report();
+        if report.state == "following" && !progress.is_empty() || round == 2_000 {
+            break;
+        }
+        let is_new = report.readings.values().any(|reading| progress.insert(reading.rows));
+        if is_new && progress.len() == 3 {
+            capture.kill();
+            capture = setup.start();
+        }
+        let (table, some) =
+            (format!("shop.orders_{}", round % shards.len()), format!("order_id % 97 = {}", round % 97));
+        setup.server.sql(&format!(
+            "update {table} set amount = amount + 1 where {some}; \
+             update ignore {table} set order_id = 95000 - order_id where {some} limit 2; delete from {table} where {some} limit 1"
+        ));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let of_shard = |shard: usize| {
+        format!(
+            "select concat_ws('|', order_id, merchant_id, amount, timestampdiff(microsecond,'1970-01-01',paid_at)) from shop.orders_{shard}"
+        )
+    };
+    setup.equals(&Vec::from_iter((0..shards.len()).map(of_shard)).join(" union all ")).await;
+    let transactions = setup
+        .server
+        .sql("select variable_value from information_schema.global_status where variable_name = 'com_begin'");
+    assert!(
+        transactions.trim().parse::<usize>().is_ok_and(|count| count > 15),
+        "{transactions} transactions: {progress:?}"
+    );
     capture.stop().await;
 }

@@ -206,9 +206,11 @@ fn i1_an_update_that_a_reading_skips_puts_old_days_in_doubt_only_if_its_row_is_p
 fn i1_an_update_whose_rows_the_log_lacks_puts_the_days_of_archived_rows_in_doubt() {
     let archiving = |config: String| with_keys(&config, "archived_after_days = 50");
     let Some(shop) = CapturedShop::start(Kind::MariaDb, "", archiving) else { return };
-    for (id, setting) in [(999, "binlog_format = STATEMENT"), (998, "binlog_row_image = MINIMAL")] {
+    let (plain, prepared) = (["begin", "commit"], ["xa start 'a'", "xa end 'a'; xa prepare 'a'; xa commit 'a'"]);
+    let (text, minimal) = ("binlog_format = STATEMENT", "binlog_row_image = MINIMAL");
+    for (id, setting, [begin, end]) in [(999, text, plain), (998, minimal, plain), (997, minimal, prepared)] {
         shop.database.sql(&format!(
-            "use shop; set {setting}; begin; update orders set amount = 15 where id = {id}; delete from orders where id = {id}; commit"
+            "use shop; set {setting}; {begin}; update orders set amount = 15 where id = {id}; delete from orders where id = {id}; {end}"
         ));
         let quality = || shop.server.client.query("select sum(total) from sales_day").body["quality"].to_string();
         eventually(setting, LONG, || quality().contains("old-row-ambiguous"));

@@ -11,7 +11,7 @@ use super::gtid::{self, Gtid, GtidSet};
 use super::identity::{FileHeader, LogIdentity};
 use super::logged_statement::LoggedStatement;
 use super::payload::Payload;
-use super::prepared_transactions::{PreparedTransactions, RestartPoint};
+use super::prepared_transactions::{PreparedChanges, PreparedTransactions, RestartPoint};
 use super::rotation::rotated;
 use super::server_version::ServerVersion;
 use super::source_tables::SourceTables;
@@ -514,7 +514,10 @@ impl LogReader {
                 let matters =
                     |error: &BlockingError| is_committed && !self.mapping.is_outdated(error, start.position());
                 match self.prepared.take(&statement::xa_name(&logged.words), matters)? {
-                    Some(rows) if is_committed => self.mapping.add_taken(rows, start, self.start.floor),
+                    Some(PreparedChanges { rows, errors }) if is_committed => {
+                        errors.iter().for_each(|error| self.mapping.note_outdated(error));
+                        self.mapping.add_taken(rows, start, self.start.floor);
+                    }
                     None if is_committed && is_new && self.must_know_all_prepared() => {
                         self.check_loss(start, "an XA transaction is committed whose changes were not read")?;
                     }

@@ -55,7 +55,7 @@ fn log_since(since: Position) -> LogReader {
     let mapping = Arc::new(ColumnMapping::new(&table(), &name, declared.into()).expect("it fits"));
     let source = SourceTable { name, since, role: TableRole::Captured(0, mapping) };
     let patterns = vec![TablePattern::parse("shop.orders").expect("a pattern")];
-    let captured = CapturedTable { table: table(), patterns, parent: None, shard: None };
+    let captured = CapturedTable::new(table(), patterns);
     let target = TargetTable { captured, buffer: RowBuffer::new(table(), 4, Tz::UTC) };
     let start = LogStart {
         log: LogName { prefix: "bin".into() },

@@ -23,13 +23,18 @@ const MOST_OTHERS: usize = 10_000;
 /// How far reading resumes further back for them. One that its client left behind must not hold on to the log.
 const MOST_BYTES_BACK: u64 = 64 << 20;
 
+#[derive(Default)]
+pub struct PreparedChanges {
+    /// By table.
+    pub rows: Vec<RowBuffer>,
+    /// Why some of its rows could not be read.
+    pub errors: Vec<BlockingError>,
+}
+
 /// A prepared transaction that has changed captured tables.
 struct Captured {
     start: RestartPoint,
-    /// By table.
-    rows: Vec<RowBuffer>,
-    /// Why some of its rows could not be read.
-    errors: Vec<BlockingError>,
+    changes: PreparedChanges,
 }
 
 #[derive(Default)]
@@ -58,23 +63,28 @@ impl PreparedTransactions {
     pub fn add(&mut self, name: XaName, start: RestartPoint, rows: Vec<RowBuffer>, keeps_others: bool) {
         let errors = std::mem::take(&mut self.errors);
         if rows.iter().any(|rows| rows.size().rows > 0) || !errors.is_empty() {
-            self.captured.insert(name, Captured { start, rows, errors });
+            self.captured.insert(name, Captured { start, changes: PreparedChanges { rows, errors } });
         } else if keeps_others && self.others.len() < MOST_OTHERS {
             self.others.insert(name, start);
         }
     }
 
-    /// The transaction's rows; `None`: it is not known. With an error that `matters`, it stays prepared.
+    /// `None`: the transaction is not known. With an error that `matters`, it stays prepared.
     pub fn take(
         &mut self,
         name: &XaName,
         matters: impl Fn(&BlockingError) -> bool,
-    ) -> Result<Option<Vec<RowBuffer>>, BlockingError> {
-        if let Some(error) = self.captured.get(name).and_then(|found| found.errors.iter().find(|error| matters(error)))
+    ) -> Result<Option<PreparedChanges>, BlockingError> {
+        if let Some(error) =
+            self.captured.get(name).and_then(|found| found.changes.errors.iter().find(|error| matters(error)))
         {
             return Err(error.clone());
         }
-        Ok(self.captured.remove(name).map(|found| found.rows).or_else(|| self.others.remove(name).map(|_| Vec::new())))
+        Ok(self
+            .captured
+            .remove(name)
+            .map(|found| found.changes)
+            .or_else(|| self.others.remove(name).map(|_| PreparedChanges::default())))
     }
 
     /// Where a new reader should begin, if this one is at `now`.

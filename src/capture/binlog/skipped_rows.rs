@@ -46,14 +46,14 @@ impl SkippedRows {
         }
         let writes = self.writes.entry(*target).or_default();
         if columns.as_ref().and_then(|columns| columns.date(action, rows, buffer_of(*target), writes)).is_none() {
-            writes.add_undated();
+            writes.add_of_any_time();
         }
     }
 
     /// The log has a write of this `[[table]]` without its rows, or with rows that cannot be read.
     pub fn add_unseen(&mut self, target: usize) {
         if self.targets.contains(&target) {
-            self.writes.entry(target).or_default().add_undated();
+            self.writes.entry(target).or_default().add_of_any_time();
         }
     }
 

@@ -14,7 +14,7 @@ fn captured(patterns: &[&str], columns: &str) -> CapturedTable {
     let text = format!("name = 'orders'\nkey = ['id']\npartition_by = 'id'\ntime = 'at'\ncolumns = {{ {columns} }}");
     let table = Table::new(&toml::from_str::<TableConfig>(&text).expect("a table")).expect("it is consistent");
     let patterns = patterns.iter().map(|text| TablePattern::parse(text).expect("a pattern")).collect();
-    CapturedTable { table: Arc::new(table), patterns, parent: None, shard: None }
+    CapturedTable::new(Arc::new(table), patterns)
 }
 
 struct Followed {

@@ -279,6 +279,13 @@ impl TableMapping {
         (0..self.targets.len()).filter(is_meant).all(|target| self.sources.is_in_snapshot(target, at))
     }
 
+    /// A committed transaction has rows that could not be read, of tables that were read again since.
+    pub fn note_outdated(&mut self, error: &BlockingError) {
+        let BlockingErrorKind::Refresh { tables } = &error.kind else { return };
+        let is_meant = |target: &usize| tables.contains(&self.targets[*target].captured.table.name);
+        (0..self.targets.len()).filter(is_meant).for_each(|target| self.skipped.add_unseen(target));
+    }
+
     /// Reads a table map event that starts at `at`. Whether rows of an XA transaction are in a snapshot is known at its commit.
     pub fn add_table_map(&mut self, body: &[u8], at: Position, is_xa: bool) -> Result<(), BlockingError> {
         let id = table_map::table_id(body).map_err(|short| damaged(kind::TABLE_MAP, short))?;
@@ -399,12 +406,12 @@ impl TableMapping {
         let is_watched = !self.watched.is_empty() && unit.place.row_position(u32::MAX) > unit.floor;
         let watched = if is_watched { self.check_watched(event, Some(rows), unit.place.position()) } else { Ok(()) };
         self.skipped.add_event(action, rows, |target| &self.targets[target].buffer);
-        // Also after an error: in an XA transaction, reading goes on.
         let at = unit.place.position();
         let has_rows = self.buffer_rows((event, rows), action, unit);
         if has_rows.is_err() && action != Action::Delete {
             self.note_skipped_event(rows.table_id, at);
         }
+        // Also after an error: in an XA transaction, reading goes on.
         if event::ends_statement(event.body) && !self.parent_deletes.links.is_empty() {
             self.parent_deletes.of_statement = StatementDeletes::default();
         }

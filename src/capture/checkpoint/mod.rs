@@ -34,6 +34,7 @@ use crate::cascade::watched::WatchedTable;
 use crate::checkpoint::pending::{PendingReading, PendingStage};
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::join::key_match::KeyMatch;
+use crate::kept::layout::RowKey;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::table_names::TableName;
 
@@ -106,6 +107,9 @@ pub struct TableReading {
     /// That of its join's index.
     #[serde(skip_serializing_if = "KeyMatch::is_spelling")]
     pub key_match: KeyMatch,
+    /// By which its rows are kept. `None`: its log has the old rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_key: Option<RowKey>,
     /// Its tables that the log knows to exist, and that the checkpoint does not define.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub undefined: BTreeSet<TableName>,

@@ -26,6 +26,9 @@ pub struct PendingReading {
     /// mq has its positions up to here. Later ones are from attempts that were cut off.
     pub published_to: Position,
     pub stage: PendingStage,
+    /// Before that stage, the index of the table's kept rows is filled. Only the owner that began with it can go on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_filling: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +65,7 @@ impl ChunkProgress {
 
 impl PendingReading {
     pub fn new(rules: u64, began_ms: i64, stage: PendingStage) -> Self {
-        Self { rules, began_ms, attempt: 0, published_to: OPENING_SPAN.to, stage }
+        Self { rules, began_ms, attempt: 0, published_to: OPENING_SPAN.to, stage, is_filling: false }
     }
 
     /// The present attempt's positions follow this one.

@@ -16,7 +16,7 @@ use crate::rows::column_conversion::{self, ColumnConversion, DeclaredColumn, Use
 
 const UUID_BYTES: usize = 16;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum KeyPart {
     Int(i64),
     /// In lower case, with its hyphens.
@@ -50,7 +50,26 @@ pub fn chunk_order(
     primary_key.iter().map_while(place).collect()
 }
 
+/// The columns with which all of these orders begin.
+pub fn shared_order(orders: impl Iterator<Item = Vec<usize>>) -> Vec<usize> {
+    let shared = |one: Vec<usize>, other: Vec<usize>| {
+        one.into_iter().zip(other).map_while(|(one, other)| (one == other).then_some(one)).collect()
+    };
+    orders.reduce(shared).unwrap_or_default()
+}
+
 impl KeyBound {
+    /// As `of_row`, with the greatest number in place of one that is too large.
+    pub fn at_most(columns: &[usize], used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Option<Self> {
+        let mut cells = cells.to_vec();
+        for cell in &mut cells {
+            if let SourceCell::Uint(number) = cell {
+                *number = (*number).min(i64::MAX as u64);
+            }
+        }
+        Self::of_row(columns, used, &cells)
+    }
+
     /// `None`: the row's key cannot be read.
     pub fn of_row(columns: &[usize], used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Option<Self> {
         let part = |at: &usize| match &used[*at].conversion {

@@ -33,7 +33,8 @@ impl SeenCommits {
         }
     }
 
-    fn have(&self, change: Position, ids: &CommittedIds) -> Option<bool> {
+    /// `None`: that cannot be told.
+    pub fn have(&self, change: Position, ids: &CommittedIds) -> Option<bool> {
         match self {
             Self::Before(place) => Some(change <= place.position()),
             Self::Transactions(seen) => {

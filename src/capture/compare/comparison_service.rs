@@ -76,30 +76,14 @@ struct Sides {
     partitions: Vec<PartitionSides>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ComparingThread {
-    #[default]
-    Pool,
-    /// For the simulator, whose time would run on while another thread works.
-    Callers,
-}
-
-impl ComparingThread {
-    async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        if self == Self::Callers { work() } else { OffThread.run(work).await }
-    }
-}
-
 /// The comparison of one table.
 pub struct TableComparison {
-    thread: ComparingThread,
     sides: Arc<Mutex<Sides>>,
     group_rows: usize,
 }
 
 /// The ranges of one partition that differ.
 pub struct PartitionDifference {
-    thread: ComparingThread,
     table: Arc<Table>,
     file: Arc<BatchFile>,
     groups: Vec<Vec<StoredRows>>,
@@ -119,11 +103,7 @@ impl TableComparison {
     pub fn new(table: Arc<Table>, folder: &Path, group_rows: usize) -> Result<Self, WorkError> {
         let file = BatchFile::new(folder).map_err(|error| failure(&table, &error))?;
         let sides = Sides { table, folder: folder.to_owned(), file, partitions: Vec::new() };
-        Ok(Self { thread: ComparingThread::Pool, sides: Arc::new(Mutex::new(sides)), group_rows })
-    }
-
-    pub fn on(self, thread: ComparingThread) -> Self {
-        Self { thread, ..self }
+        Ok(Self { sides: Arc::new(Mutex::new(sides)), group_rows })
     }
 
     /// To be called for each partition, in their order, before it gets rows. `unreadable`: as it has counted them.
@@ -142,7 +122,7 @@ impl TableComparison {
             let mut sides = lock(&sides);
             work(&mut sides).map_err(|error| failure(&sides.table, &error))
         };
-        self.thread.run(locked).await
+        OffThread.run(locked).await
     }
 
     /// Each batch has the table's columns, the weight, and perhaps more.
@@ -229,7 +209,7 @@ impl TableComparison {
         partition: PartitionId,
         archived: &ArchivingRule,
     ) -> Result<PartitionDifference, WorkError> {
-        let Self { thread, group_rows, .. } = *self;
+        let group_rows = self.group_rows;
         let archived = ArchivingRule { may_be_spent: archived.inserts.may_be_spent_in(partition), ..archived.clone() };
         self.run(move |Sides { table, folder, file, partitions }| {
             let sides = &partitions[usize::from(partition.0)];
@@ -247,7 +227,7 @@ impl TableComparison {
                 }
             }
             let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable);
-            Ok(PartitionDifference { thread, table, file, groups, unreadable, archived, is_ambiguous: false })
+            Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous: false })
         })
         .await
     }
@@ -272,7 +252,7 @@ impl PartitionDifference {
                     };
                     Ok(difference(&table, (&side(ComparedSide::Database)?, &side(ComparedSide::Counted)?), &archived)?)
                 };
-                self.thread.run(compare).await.map(|ComparedDifference { rows, is_ambiguous }| {
+                OffThread.run(compare).await.map(|ComparedDifference { rows, is_ambiguous }| {
                     self.is_ambiguous |= is_ambiguous;
                     rows
                 })

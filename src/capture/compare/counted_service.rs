@@ -17,7 +17,7 @@ use holdfast_tiers::archive::file_service::{self, OffThread};
 use holdfast_tiers::cold::{Cold, PartitionFiles};
 
 use super::compared_rows::{ComparedRows, ComparedSide};
-use super::comparison_service::{ComparingThread, GROUP_ROWS, TableComparison};
+use super::comparison_service::{GROUP_ROWS, TableComparison};
 use crate::blocking_error::WorkError;
 use crate::rows::shard::SourceShard;
 
@@ -33,12 +33,11 @@ pub struct CountedSide {
     pub source: Arc<str>,
     /// For temporary files.
     pub folder: PathBuf,
-    pub thread: ComparingThread,
 }
 
 impl CountedSide {
     pub fn comparison(&self, table: &Arc<Table>) -> Result<TableComparison, WorkError> {
-        Ok(TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)?.on(self.thread))
+        TableComparison::new(table.clone(), &self.folder, GROUP_ROWS)
     }
 
     pub fn shard(&self, table: &Table) -> Option<SourceShard> {

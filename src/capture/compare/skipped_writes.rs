@@ -17,7 +17,8 @@ pub struct SkippedWrites {
     /// Of the rows that were inserted, or got an earlier time.
     oldest_arrival: Option<RowTime>,
     /// The time of some row cannot be read, or a part of the log was never seen.
-    has_undated: bool,
+    #[serde(rename = "has_undated")]
+    may_be_of_any_time: bool,
 }
 
 impl SkippedWrites {
@@ -37,14 +38,14 @@ impl SkippedWrites {
         self.add_insert(after.filter(|after| before.is_none_or(|before| *after < before)));
     }
 
-    pub fn add_undated(&mut self) {
-        self.has_undated = true;
+    pub fn add_of_any_time(&mut self) {
+        self.may_be_of_any_time = true;
     }
 
     pub fn unite(&mut self, other: &Self) {
         self.updated.unite(&other.updated);
         self.add_insert(other.oldest_arrival);
-        self.has_undated |= other.has_undated;
+        self.may_be_of_any_time |= other.may_be_of_any_time;
     }
 
     /// May a counted row of this time have a later version?
@@ -54,6 +55,6 @@ impl SkippedWrites {
 
     /// May a row have been archived by `at_us` that no comparison can show, since neither side has it?
     pub fn may_hide_archived_row(&self, history: &TableHistory, at_us: i64) -> bool {
-        self.has_undated && history.archives() || history.is_archived(self.oldest_arrival, at_us)
+        self.may_be_of_any_time && history.archives() || history.is_archived(self.oldest_arrival, at_us)
     }
 }

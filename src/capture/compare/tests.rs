@@ -162,7 +162,7 @@ fn i1_a_skipped_write_may_hide_an_archived_row_if_it_makes_an_old_one_or_has_no_
     };
     assert_eq!([Some(10), Some(90), None].map(|day| may_hide(&|it| it.add_insert(day))), [true, false, false]);
     assert_eq!([Some(10), Some(90), None].map(|day| may_hide(&|it| it.add_update(day, Some(10)))), [false, true, true]);
-    assert!(may_hide(&SkippedWrites::add_undated));
+    assert!(may_hide(&SkippedWrites::add_of_any_time));
 }
 
 #[test]

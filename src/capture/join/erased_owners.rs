@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_model::id::{Key, KeyValue};
+use holdfast_model::schema::Table;
 use holdfast_tiers::join_index::entry::{JoinEntry, JoinedState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -30,8 +31,17 @@ impl ErasedOwners {
         self.0.len()
     }
 
+    /// For the files of this table. One without an owner has nothing of any key.
+    pub fn count_for(&self, table: &Table) -> usize {
+        if table.has_owner() { self.count() } else { u32::MAX as usize }
+    }
+
+    pub fn has(&self, owner: u64) -> bool {
+        self.0.binary_search(&owner).is_ok()
+    }
+
     pub fn covers(&self, entry: JoinEntry<'_>) -> bool {
         let tag = entry.tag();
-        tag.state == JoinedState::Erased || self.0.binary_search(&tag.owner).is_ok()
+        tag.state == JoinedState::Erased || self.has(tag.owner)
     }
 }

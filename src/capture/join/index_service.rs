@@ -24,11 +24,6 @@ pub struct JoinIndex {
     entries: RunIndex,
 }
 
-fn erased_count(layout: &JoinLayout, erased: &ErasedOwners) -> usize {
-    // A table without an owner has nothing of any key.
-    if layout.table().has_owner() { erased.count() } else { u32::MAX as usize }
-}
-
 impl EntryPurge for LeftJoin {
     fn purge<'a>(&mut self, entry: JoinEntry<'a>) -> Result<Option<JoinEntry<'a>>> {
         LeftJoin::purge(self, entry)
@@ -38,7 +33,7 @@ impl EntryPurge for LeftJoin {
 impl JoinIndex {
     pub fn new(layout: Arc<JoinLayout>, files: SourceJoinFiles, limits: JoinLimits, runs: Vec<Arc<JoinRun>>) -> Self {
         let erased = ErasedOwners::default();
-        let entries = RunIndex::new(files, erased_count(&layout, &erased), runs);
+        let entries = RunIndex::new(files, erased.count_for(layout.table()), runs);
         Self { layout, limits, erased, entries }
     }
 
@@ -56,7 +51,7 @@ impl JoinIndex {
         if erased.count() > self.erased.count() {
             self.flush()?;
             self.erased = erased.clone();
-            self.entries.set_erased(erased_count(&self.layout, erased));
+            self.entries.set_erased(erased.count_for(self.layout.table()));
         }
         Ok(())
     }

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use holdfast_runtime::clock::instant;
 use mysql_async::prelude::Queryable;
 
+use super::chunk_range::{RangedTable, SharedRange};
 use super::polite_reader::PoliteReader;
 use super::session::ServerSession;
 use super::snapshot::{BegunSnapshot, SnapshotUse, check_count, read_rows};
-use super::tables::{FoundTable, qualified, quoted};
-use crate::binlog::column_mapping::ColumnMapping;
+use super::tables::FoundTable;
 use crate::binlog::source_tables::DefinedTable;
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::WorkError;
-use crate::chunks::key_bound::{KeyPart, chunk_order};
+use crate::chunks::key_bound::{KeyBound, chunk_order, shared_order};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
 use crate::position::LogPlace;
@@ -28,75 +28,91 @@ pub struct MysqlChunks {
     captured: CapturedTable,
     /// That of the last chunk.
     begun: Option<BegunSnapshot>,
+    chosen_end: Option<KeyBound>,
+    /// That of several tables is asked for once.
+    estimated_rows: Option<u64>,
+    /// The tables that have had rows in the last chunk.
+    recent: BTreeSet<TableName>,
     confirmed: BTreeSet<ShownLabel>,
 }
 
-fn literal(part: &KeyPart) -> String {
-    match part {
-        KeyPart::Int(number) => number.to_string(),
-        KeyPart::Uuid(text) => format!("x'{}'", text.replace(|letter: char| !letter.is_ascii_hexdigit(), "")),
-    }
-}
-
-/// What follows `from` in a query. The server uses no index for a comparison of rows, so that is written out.
-fn rows_of(table: &FoundTable, mapping: &ColumnMapping, range: &ChunkRange) -> String {
-    let name = |at: &usize| quoted(&mapping.definition.columns[mapping.used[*at].index].name);
-    let key = Vec::from_iter(range.order.iter().map(name));
-    let mut text = qualified(&table.name);
-    text.extend((!key.is_empty()).then_some(" force index (primary)"));
-    let parts = range.from.iter().flat_map(|from| key.iter().zip(from.values.iter().map(literal)).rev());
-    let condition = parts.fold(None, |rest, (column, value)| match rest {
-        None => Some(format!("{column} >= {value}")),
-        Some(rest) => Some(format!("({column} > {value} or {column} = {value} and {rest})")),
-    });
-    text.extend(condition.map(|condition| format!(" where {condition}")));
-    text.extend(range.limit.map(|limit| format!(" order by {} limit {limit}", key.join(", "))));
-    text
-}
+/// Of one `[[table]]`. Each chunk locks them all and asks for their definitions, so more are read in one transaction.
+const MOST_TABLES: usize = 512;
 
 impl MysqlChunks {
     pub fn new(session: ServerSession, captured: CapturedTable) -> Self {
-        Self { session: Some(session), captured, begun: None, confirmed: BTreeSet::new() }
+        Self {
+            session: Some(session),
+            captured,
+            begun: None,
+            chosen_end: None,
+            estimated_rows: None,
+            recent: BTreeSet::new(),
+            confirmed: BTreeSet::new(),
+        }
     }
 
     async fn begin_chunk(&mut self) -> Result<ChunkStart, WorkError> {
         let session = self.session.as_mut().ok_or_else(WorkError::silence)?;
         let begun =
             self.begun.insert(BegunSnapshot::new(session, vec![self.captured.clone()], SnapshotUse::Rows).await?);
+        let (tables, mut orders) = (begun.found(0), Vec::new());
         let mut start =
             ChunkStart { seen: SeenCommits::Before(begun.place()), order: Vec::new(), estimated_rows: None };
-        if let [table] = begun.found(0) {
-            start.order =
-                chunk_order(&self.captured.table, &table.mapping(&self.captured)?, &table.created.primary_key, |_| {
-                    false
-                });
-            let query = "select table_rows from information_schema.tables where table_schema = ? and table_name = ?";
-            let rows = session.conn.exec_first::<Option<u64>, _, _>(query, (&table.name.database, &table.name.table));
-            start.estimated_rows = session.source.client.ask(rows).await?.flatten();
+        if tables.is_empty() || tables.len() > MOST_TABLES {
+            return Ok(start);
         }
-        Ok(start)
+        for table in tables {
+            let mapping = table.mapping(&self.captured)?;
+            orders.push(chunk_order(&self.captured.table, &mapping, &table.created.primary_key, |_| false));
+        }
+        start.order = shared_order(orders.into_iter());
+        if tables.len() == 1 || self.estimated_rows.is_none() {
+            let query = "select table_rows from information_schema.tables where table_schema = ? and table_name = ?";
+            let mut all = None;
+            for TableName { database, table } in tables.iter().map(|it| &it.name) {
+                let rows = session.conn.exec_first::<Option<u64>, _, _>(query, (database, table));
+                all = session.source.client.ask(rows).await?.flatten().map(|rows| rows + all.unwrap_or(0)).or(all);
+            }
+            self.estimated_rows = all;
+        }
+        Ok(ChunkStart { estimated_rows: self.estimated_rows, ..start })
     }
 
-    async fn read_chunk(&mut self, range: &ChunkRange, sink: &mut dyn SnapshotSink) -> Result<LogPlace, WorkError> {
+    async fn read_chunk<'a>(
+        &'a mut self,
+        range: &'a ChunkRange,
+        sink: &mut dyn SnapshotSink,
+    ) -> Result<LogPlace, WorkError> {
         let ServerSession { source, mut conn, facts } = self.session.take().ok_or_else(WorkError::silence)?;
-        let Self { captured, begun, confirmed, .. } = self;
+        let Self { captured, begun, chosen_end, recent, confirmed, .. } = self;
         let begun = begun.as_ref().expect("a chunk is begun before it is read");
         let client = &source.client;
         client.ask(conn.query_drop("set character_set_results = binary")).await?;
         let mut reader = PoliteReader::new(client, conn, &begun.names());
+        let ranged =
+            |table: &'a FoundTable| Ok(RangedTable { name: &table.name, mapping: table.mapping(captured)?, range });
+        let tables = begun.found(0).iter().map(ranged).collect::<Result<Vec<_>, WorkError>>()?;
         let read = async move |conn: &mut _| {
-            for table in begun.found(0) {
-                let mapping = table.mapping(captured)?;
-                let since = instant();
-                let rows = rows_of(table, &mapping, range);
-                let sent = read_rows(client, conn, &table.name, &mapping, &rows, sink, confirmed).await?;
+            // One table ends its chunk by itself, with the row at the limit.
+            let own_limit = range.limit.filter(|_| tables.len() == 1);
+            let SharedRange { until, tables: with_rows } = match range.limit.filter(|_| tables.len() > 1) {
+                Some(limit) => SharedRange::choose(client, conn, &tables, limit, recent).await?,
+                None => SharedRange { until: None, tables: (0..tables.len()).collect() },
+            };
+            recent.clear();
+            for table @ RangedTable { name, mapping, .. } in with_rows.iter().map(|at| &tables[*at]) {
+                let (since, all) = (instant(), table.rows(until.as_ref()));
+                let rows = own_limit.map_or_else(|| all.clone(), |limit| table.first_rows(limit));
+                let sent = read_rows(client, conn, name, mapping, &rows, sink, confirmed).await?;
                 // A result that was cut short would look like the table's end.
-                if Some(sent) != range.limit {
-                    let all = rows_of(table, &mapping, &ChunkRange { limit: None, ..range.clone() });
-                    check_count(conn, &table.name, &all, sent, client.timeout + since.elapsed() * 2).await?;
+                if Some(sent) != own_limit {
+                    check_count(conn, name, &all, sent, client.timeout + since.elapsed() * 2).await?;
                 }
+                recent.extend((sent > 0).then(|| TableName::clone(name)));
             }
-            Ok(())
+            *chosen_end = until;
+            sink.flush().await
         };
         reader.read(read).await?;
         let mut conn = reader.end().await?;
@@ -114,6 +130,10 @@ impl SourceChunks for MysqlChunks {
 
     fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace> {
         Box::pin(self.read_chunk(range, sink))
+    }
+
+    fn chosen_end(&self) -> Option<KeyBound> {
+        self.chosen_end.clone()
     }
 
     fn confirm<'a>(&'a mut self, followed: &'a [DefinedTable]) -> Work<'a, Option<TableName>> {

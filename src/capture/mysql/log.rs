@@ -199,6 +199,7 @@ impl SourceLog for MysqlLog {
         CutChanges {
             to,
             ids: Default::default(),
+            keyed: Default::default(),
             lacking_partition: Default::default(),
             is_commit: without_time(to) == reader.resume().position(),
             rows: reader.cut(to),

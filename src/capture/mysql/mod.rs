@@ -3,6 +3,7 @@
 //! Invariant: every query has a timeout. An error that no retry can fix blocks the source and names the remedy; all
 //! others are retried.
 
+mod chunk_range;
 mod chunks;
 mod failover;
 mod key_actions;

@@ -47,6 +47,9 @@ pub struct CatalogRelation {
     pub file: u32,
     /// It has partitions and no primary key, so a new partition has no replica identity.
     pub gives_no_identity: bool,
+    pub has_default_identity: bool,
+    /// The numbers of its columns. Empty for a partition, and if it is deferrable.
+    pub primary_key: Vec<u16>,
     pub parents: Vec<CatalogParent>,
     pub listings: Vec<PublicationListing>,
     pub columns: Vec<CatalogColumn>,

@@ -25,6 +25,11 @@ select json_build_array(
                 json_build_array((select nspname from pg_namespace n where n.oid = relnamespace), relname),
                 relkind, relpersistence = 'p', relispartition, relreplident = 'f', relfilenode::int8,
                 relkind = 'p' and not exists (select from pg_index where indrelid = c.oid and indisprimary and indimmediate),
+                relreplident = 'd',
+                case when relispartition then '{}' else
+                    array(select unnest(indkey[:indnkeyatts - 1]) from pg_index
+                           where indrelid = c.oid and indisprimary and indimmediate and indisvalid)
+                end,
                 array(select json_build_array(inhparent::int8, i.xmin, inhdetachpending)
                         from pg_inherits i where inhrelid = c.oid order by inhseqno),
                 array(select json_build_array(prpubid::int8, r.oid, prqual is not null, prattrs is not null, false)

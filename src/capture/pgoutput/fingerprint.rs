@@ -165,9 +165,9 @@ impl TableFingerprint {
         for tree in now.trees {
             for oid in &tree.relations {
                 let listings = now.catalog.listings(&now.catalog.relations[oid], own).map(|it| it.version.as_str());
-                let ways = listings.chain(own.has_all_tables.then_some("all"));
-                let ways = ways.map(|way| hash(&(own.oid, &own.version, way, tree.schema_value())));
-                self.publications.insert(*oid, ways.collect());
+                let entries = listings.chain(own.has_all_tables.then_some("all"));
+                let hashes = entries.map(|entry| hash(&(own.oid, &own.version, entry, tree.schema_value())));
+                self.publications.insert(*oid, hashes.collect());
             }
         }
     }
@@ -192,7 +192,7 @@ impl TableFingerprint {
                 Some(_) => {
                     return Err(format!("{name} was rewritten, or its columns, parent or publication have changed"));
                 }
-                None if now.has_changes_of(relation) && self.can_take_on(now, *oid) => added.push(*oid),
+                None if now.has_changes_of(relation) && self.needs_only_to_be_empty(now, *oid) => added.push(*oid),
                 None => return Err(format!("{name} is new")),
             }
         }
@@ -205,7 +205,7 @@ impl TableFingerprint {
 
     /// Is this new relation a partition, or a table that is read like one that is followed already? Checkpoints have only the definitions
     /// of the last reading, and decide by those whether a changed configuration needs another.
-    fn can_take_on(&self, now: &TableSetup<'_>, oid: u32) -> bool {
+    fn needs_only_to_be_empty(&self, now: &TableSetup<'_>, oid: u32) -> bool {
         let Some(new) = now.trees.iter().find(|tree| tree.root == oid) else {
             return now.catalog.relations[&oid].is_partition;
         };

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use holdfast_model::schema::Table;
 
 use super::catalog::{CatalogColumn, CatalogRelation, ServerCatalog};
+use super::row_key::{FoundRowKey, row_key};
 use super::value::PrintedForm;
 use crate::binlog::column_mapping::{ColumnMapping, find_columns};
 use crate::blocking_error::BlockingError;
@@ -23,6 +24,8 @@ pub struct TableTree {
     pub mapping: ColumnMapping,
     /// In the order of the `[[table]]`.
     pub forms: Vec<PrintedForm>,
+    /// The same for all trees of a `[[table]]`.
+    pub row_key: FoundRowKey,
 }
 
 /// `text` and `varchar` become each other without a change of any value.
@@ -56,7 +59,11 @@ impl TableTree {
             }
             trees.entry(root).or_default().push(*oid);
         }
-        trees.into_iter().map(|(root, relations)| Self::new(catalog, &captured.table, root, relations)).collect()
+        let trees = trees.into_iter().map(|(root, relations)| Self::new(catalog, &captured.table, root, relations));
+        let mut trees = trees.collect::<Result<Vec<_>, _>>()?;
+        let key = row_key(catalog, captured, &trees);
+        trees.iter_mut().for_each(|tree| tree.row_key.clone_from(&key));
+        Ok(trees)
     }
 
     fn new(catalog: &ServerCatalog, table: &Table, root: u32, relations: Vec<u32>) -> Result<Self, BlockingError> {
@@ -70,7 +77,7 @@ impl TableTree {
         let mapping = ColumnMapping::new(table, name, declared.into())?;
         let forms = mapping.used.iter().filter_map(|used| catalog.form(&columns[used.index], wanted(used.index)));
         let forms = forms.map(|(form, _)| form).collect();
-        Ok(Self { root, relations, mapping, forms })
+        Ok(Self { root, relations, mapping, forms, row_key: Ok(Vec::new()) })
     }
 
     /// What its rows have in the `[[table]]`'s column for the schema, if there is one.

@@ -70,6 +70,8 @@ pub struct SentRelation {
     pub name: String,
     /// Each with the oid of its type.
     pub columns: Vec<(String, u32)>,
+    /// The indexes of those in its replica identity. An update that changes one has their old values.
+    pub identity: Vec<usize>,
 }
 
 impl CommitRecord {
@@ -184,11 +186,13 @@ impl<'a> WalMessage<'a> {
 impl SentRelation {
     pub fn parse(mut body: WireBytes<'_>) -> Option<Self> {
         let (schema, name, _identity, count) = (body.text()?, body.text()?, body.u8()?, body.u16()?);
-        let column = |_| {
-            let (_flags, name, type_oid, _modifier) = (body.u8()?, body.text()?, body.u32()?, body.u32()?);
-            Some((name, type_oid))
-        };
-        Some(Self { schema, name, columns: (0..count).map(column).collect::<Option<_>>()? })
+        let (mut columns, mut identity) = (Vec::new(), Vec::new());
+        for index in 0..usize::from(count) {
+            let (flags, name, type_oid, _modifier) = (body.u8()?, body.text()?, body.u32()?, body.u32()?);
+            columns.push((name, type_oid));
+            identity.extend((flags & 1 == 1).then_some(index));
+        }
+        Some(Self { schema, name, columns, identity })
     }
 }
 

@@ -13,6 +13,7 @@ pub mod message;
 pub mod reader;
 pub mod resume;
 mod route;
+pub mod row_key;
 pub mod row_queries;
 pub mod setup;
 pub mod value;

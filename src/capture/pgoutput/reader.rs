@@ -21,16 +21,20 @@ use super::route::{RelationRoute, RouteTarget};
 use crate::blocking_error::BlockingError;
 use crate::compare::skipped_writes::SkippedWrites;
 use crate::interface::{CutChanges, FollowedTable};
+use crate::kept::old_rows::KeyedChange;
 use crate::position::{LogPlace, without_time};
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::{ChangeWriter, RowImage};
 use crate::rows::column_conversion::schema_value;
 use crate::rows::notable::NotableRows;
-use crate::rows::row_buffer::BufferSize;
+use crate::rows::row_buffer::{BufferSize, RowBuffer};
 use crate::settings::Settings;
 
 /// A connection that has named more relations is made again, since it never says which are gone.
 const MOST_RELATIONS: usize = 100_000;
+
+/// What a value counts for that the server has left out, so that a cut of kept rows stays small. It has at least 2 KiB.
+const LARGE_VALUE_BYTES: usize = 8 << 10;
 
 /// A catalog that is newer than the messages, and in which the fingerprints hold.
 #[derive(Debug, Default)]
@@ -68,6 +72,8 @@ pub struct WalReader {
     ambiguous: BTreeSet<usize>,
     /// By `[[table]]`, since the last cut.
     skipped_writes: BTreeMap<usize, SkippedWrites>,
+    /// By `[[table]]` whose rows are kept: its changes that are not cut.
+    keyed: BTreeMap<usize, Vec<KeyedChange>>,
     read_to: Position,
     cut_to: Position,
     /// Of the rows that are not cut: those of complete transactions, and the others.
@@ -78,6 +84,45 @@ pub struct WalReader {
 
 fn malformed() -> BlockingError {
     BlockingError::unreadable("the server has sent a message that cannot be read", "connect without a proxy")
+}
+
+/// A change that has its old row, if it needs one.
+struct WholeChange<'a, 'r> {
+    commit: CommitRecord,
+    as_of: Lsn,
+    images: &'r [RowImage],
+    /// The number of the row before it.
+    before: u32,
+    tuples: WireBytes<'a>,
+    /// The delete in another partition that it follows.
+    moved: Option<(&'r RelationRoute, &'r [u8])>,
+}
+
+impl<'a> WholeChange<'a, '_> {
+    /// An error says why the table has to be read again.
+    #[inline]
+    fn buffer(
+        self,
+        route: &RelationRoute,
+        buffer: &mut RowBuffer,
+        notable: &mut NotableRows,
+        cells: &mut [SourceCell<'a>],
+    ) -> Result<(), &'static str> {
+        let Self { commit, as_of, images, before, mut tuples, moved } = self;
+        let mut writer = ChangeWriter::new(&route.name, &route.used, route.has_heirs);
+        for (image, number) in images.iter().zip(before + 1..=u32::MAX) {
+            let position = commit.lsn.place().row_position(number);
+            route.read_tuple(&mut tuples, (as_of, *image), cells)?;
+            if let Some((from, tuple)) = moved
+                && let Some(old) = from.moved_row(buffer.table(), (as_of, tuple), cells)
+            {
+                let image = RowImage::Moved { at_s: commit.unix_seconds() };
+                ChangeWriter::new(&from.name, &from.used, false).push((buffer, notable), image, &old, position);
+            }
+            writer.push((buffer, notable), *image, cells, position);
+        }
+        Ok(())
+    }
 }
 
 impl WalReader {
@@ -103,6 +148,7 @@ impl WalReader {
             last_deletes: HashMap::new(),
             ambiguous: BTreeSet::new(),
             skipped_writes: BTreeMap::new(),
+            keyed: BTreeMap::new(),
             read_to: floor,
             cut_to: floor,
             sizes: Default::default(),
@@ -221,6 +267,7 @@ impl WalReader {
                 has_heirs,
                 keeps_early_changes,
                 needs_skipped_writes: table.needs_skipped_writes(),
+                kept_key: reading.kept_key.as_ref(),
                 catalog,
                 trees,
                 fingerprint,
@@ -272,7 +319,7 @@ impl WalReader {
                 if verb != RowVerb::Delete && route.is_skipped(lsn) {
                     let writes = self.skipped_writes.entry(route.target).or_default();
                     if route.date(verb, tuples, &self.tables[route.target].buffer, writes).is_none() {
-                        writes.add_undated();
+                        writes.add_of_any_time();
                     }
                 }
                 continue;
@@ -282,7 +329,7 @@ impl WalReader {
                 self.ambiguous.extend((verb != RowVerb::Delete && end > self.read_to).then_some(route.target));
                 continue;
             }
-            let (buffer, mut rest, mut deleted) = (&mut self.tables[route.target].buffer, tuples, None);
+            let (buffer, mut deleted) = (&mut self.tables[route.target].buffer, None);
             // Also of rows that were read before: a checkpoint may lie between the two halves of a move.
             if buffer.table().history.archived_after_days().is_some() {
                 deleted = self.last_deletes.remove(&route.target).filter(|it| verb == RowVerb::Insert && it.0 != oid);
@@ -291,28 +338,23 @@ impl WalReader {
             if end <= self.read_to {
                 continue;
             }
-            let mut writer = ChangeWriter::new(&route.name, &route.used, route.has_heirs);
             cells.resize(route.used.len(), SourceCell::Null);
-            for (image, number) in images.iter().zip(before + 1..=u32::MAX) {
-                // What is buffered of it lies beyond `read_to`, and is never cut.
-                if let Err(how) = route.read_tuple(&mut rest, (as_of, *image), cells) {
-                    return Err(self.changed(route, how));
+            // What is buffered of a change that fails lies beyond `read_to`, and is never cut.
+            let read = match &route.kept {
+                Some(kept) => route.read_keyed(kept, verb, tuples, end, cells).map(|change| {
+                    self.sizes[1].bytes += change.unchanged.len() * LARGE_VALUE_BYTES;
+                    self.keyed.entry(route.target).or_default().push(change);
+                }),
+                None => {
+                    let moved = deleted.as_ref().and_then(|(from, tuple)| {
+                        let from = self.relations[from].1.iter().find(|it| it.target == route.target)?;
+                        (schema_value(&from.used) == schema_value(&route.used)).then_some((from, &tuple[..]))
+                    });
+                    let change = WholeChange { commit, as_of, images, before, tuples, moved };
+                    change.buffer(route, buffer, &mut self.notable, cells)
                 }
-                if let Some((from, tuple)) = &deleted
-                    && let Some(from) = self.relations[from].1.iter().find(|it| it.target == route.target)
-                    && schema_value(&from.used) == schema_value(&route.used)
-                    && let Some(old) = from.moved_row(buffer.table(), (as_of, tuple), cells)
-                {
-                    let mut writer = ChangeWriter::new(&from.name, &from.used, false);
-                    writer.push(
-                        (buffer, &mut self.notable),
-                        RowImage::Moved { at_s: commit.unix_seconds() },
-                        &old,
-                        end,
-                    );
-                }
-                writer.push((buffer, &mut self.notable), *image, cells, lsn.place().row_position(number));
-            }
+            };
+            read.map_err(|how| self.changed(route, how))?;
             self.sizes[1].rows += images.len();
             self.sizes[1].bytes += tuples.0.len();
             self.changes += 1;
@@ -330,8 +372,13 @@ impl WalReader {
             (to, [BufferSize::default(), if waits { self.sizes[1] } else { BufferSize::default() }]);
         let ids = self.ids[..].into();
         self.ids.retain(|(place, _)| *place >= self.place.place());
+        let take = |(table, changes): (&usize, &mut Vec<KeyedChange>)| {
+            let later = changes.split_off(changes.partition_point(|change| change.position <= to));
+            Some((*table, std::mem::replace(changes, later))).filter(|(_, taken)| !taken.is_empty())
+        };
         CutChanges {
             to,
+            keyed: self.keyed.iter_mut().filter_map(take).collect(),
             ids,
             is_commit: without_time(to) == start,
             rows: self.tables.iter_mut().map(|table| table.buffer.cut_to(to, &mut self.notable)).collect(),

@@ -5,7 +5,9 @@
 //! Invariant: a name is believed only from the place in the log on where it is known to mean what it means now.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use holdfast_model::position::Position;
 use holdfast_model::schema::Table;
 
 use super::catalog::{CatalogColumn, GeneratedKind, ServerCatalog};
@@ -16,12 +18,17 @@ use super::message::{RowVerb, SentRelation, TupleValue, WireBytes};
 use super::value::PrintedForm;
 use crate::binlog::column_mapping::find_columns;
 use crate::compare::skipped_writes::SkippedWrites;
+use crate::kept::layout::{KeptLayout, RowKey};
+use crate::kept::old_rows::{ChangedTable, KeyedChange};
+use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::RowImage;
 use crate::rows::column_conversion::UsedColumn;
 use crate::rows::row_buffer::RowBuffer;
 use crate::rows::table_names::{NameCase, TableName};
+
+const INCOMPLETE: &str = "has a change that lacks some of its values";
 
 /// A `[[table]]` as the catalog has it now.
 pub struct RouteTarget<'a> {
@@ -30,6 +37,7 @@ pub struct RouteTarget<'a> {
     pub has_heirs: bool,
     pub keeps_early_changes: bool,
     pub needs_skipped_writes: bool,
+    pub kept_key: Option<&'a RowKey>,
     pub catalog: &'a ServerCatalog,
     pub trees: &'a [TableTree],
     pub fingerprint: &'a TableFingerprint,
@@ -52,6 +60,15 @@ pub struct RelationRoute {
     known_from: Lsn,
     /// In the order of a row's values.
     columns: Vec<SentColumn>,
+    /// If the `[[table]]`'s rows are kept.
+    pub kept: Option<KeptRoute>,
+}
+
+pub struct KeptRoute {
+    layout: KeptLayout,
+    table: Arc<ChangedTable>,
+    /// No update changes the key without saying so.
+    has_key: bool,
 }
 
 struct SentColumn {
@@ -106,7 +123,16 @@ impl RouteTarget<'_> {
         let like = |tree: &TableTree| if archived_at.is_some() { tree.root } else { oid };
         let columns = tree.zip(indexes).and_then(|(tree, indexes)| self.columns(tree, (like(tree), sent), indexes));
         let (known_from, columns) = columns.unwrap_or((Lsn::NEVER, Vec::new()));
+        let used = tree.map(|it| it.mapping.used.clone()).unwrap_or_default();
+        let kept = self.kept_key.map(|key| {
+            let layout = KeptLayout::new(&self.captured.table, key.clone());
+            let is_sent = |cell: &usize| columns.iter().any(|it| it.cell == *cell && sent.identity.contains(&it.index));
+            let has_key = key.iter().all(|cell| layout.is_read(*cell) && is_sent(cell));
+            let table = ChangedTable { name: name.clone(), used: used.clone(), has_heirs: self.has_heirs };
+            KeptRoute { layout, table: table.into(), has_key }
+        });
         Some(RelationRoute {
+            kept,
             target: self.index,
             may_have_left: archived.is_some_and(|it| it.stays_published)
                 && !self.captured.has(&name, NameCase::Matters),
@@ -116,7 +142,7 @@ impl RouteTarget<'_> {
             needs_skipped_writes: self.needs_skipped_writes,
             time: tree.or(self.trees.first()).and_then(|tree| self.time(tree, sent)),
             has_heirs: self.has_heirs,
-            used: tree.map(|it| it.mapping.used.clone()).unwrap_or_default(),
+            used,
             // The numbers of its own columns are gone with it, so only their names tell.
             known_from: if archived_at.is_some() { known_from.max(self.fingerprint.names_from()) } else { known_from },
             columns,
@@ -235,13 +261,70 @@ impl RelationRoute {
         (lsn, image): (Lsn, RowImage),
         cells: &mut [SourceCell<'a>],
     ) -> Result<(), &'static str> {
-        const INCOMPLETE: &str = "has a change that lacks some of its values";
-        if lsn < self.known_from {
-            return Err("has changes from when it was another table, or had other columns");
-        }
+        self.check_known(lsn)?;
         if tuples.u8() != Some(if image.weight() < 0 { b'O' } else { b'N' }) {
             return Err("has a change without its old row, since its replica identity was not full");
         }
+        self.read_values(tuples, lsn, cells, |_| image == RowImage::After)
+    }
+
+    /// For a table whose rows are kept. An error says why it has to be read again.
+    pub fn read_keyed<'a>(
+        &self,
+        kept: &KeptRoute,
+        verb: RowVerb,
+        mut tuples: WireBytes<'a>,
+        position: Position,
+        cells: &mut [SourceCell<'a>],
+    ) -> Result<KeyedChange, &'static str> {
+        let (KeptRoute { layout, table, has_key }, lsn) = (kept, Lsn::of(LogPlace::of(position)));
+        self.check_known(lsn)?;
+        if verb != RowVerb::Insert && !has_key {
+            return Err("has a change without its old key, since its primary key or replica identity was another");
+        }
+        let mut change = KeyedChange::new(table.clone(), position);
+        // All such values look alike.
+        let old_slot =
+            |cells: &[SourceCell<'_>]| match layout.key().iter().any(|at| cells[*at] == SourceCell::Unreadable) {
+                true => Err("has a change of a row whose key cannot be read"),
+                false => Ok(Some(layout.slot(&self.used, cells))),
+            };
+        if let Some(tag @ (b'K' | b'O')) = tuples.0.first().copied().filter(|_| verb != RowVerb::Insert) {
+            tuples.u8();
+            self.read_values(&mut tuples, lsn, cells, |_| false)?;
+            change.old = old_slot(cells)?;
+            change.logged_old = (tag == b'O').then(|| layout.encode(cells));
+        }
+        if verb == RowVerb::Delete {
+            return change.old.map(|_| change).ok_or(INCOMPLETE);
+        }
+        tuples.u8().filter(|tag| *tag == b'N').ok_or(INCOMPLETE)?;
+        cells.fill(SourceCell::Null);
+        self.read_values(&mut tuples, lsn, cells, |cell| {
+            change.unchanged.push(cell);
+            // The server sends the old key if a part of it is stored out of line.
+            verb == RowVerb::Update && (change.old.is_some() || !layout.key().contains(&cell))
+        })?;
+        if verb == RowVerb::Update && change.old.is_none() {
+            change.old = old_slot(cells)?;
+        }
+        Ok(KeyedChange { new: Some(layout.encode(cells)), ..change })
+    }
+
+    #[inline]
+    fn check_known(&self, lsn: Lsn) -> Result<(), &'static str> {
+        (lsn >= self.known_from).then_some(()).ok_or("has changes from when it was another table, or had other columns")
+    }
+
+    /// `may_be_unchanged` gets the index of each cell that the server has left out.
+    #[inline]
+    fn read_values<'a>(
+        &self,
+        tuples: &mut WireBytes<'a>,
+        lsn: Lsn,
+        cells: &mut [SourceCell<'a>],
+        mut may_be_unchanged: impl FnMut(usize) -> bool,
+    ) -> Result<(), &'static str> {
         let mut columns = &self.columns[..];
         for index in 0..tuples.u16().ok_or(INCOMPLETE)? {
             let value = tuples.value().ok_or(INCOMPLETE)?;
@@ -254,7 +337,7 @@ impl RelationRoute {
                     }
                     TupleValue::Text(text) => cells[column.cell] = column.form.cell(text),
                     TupleValue::Null => cells[column.cell] = SourceCell::Null,
-                    TupleValue::Unchanged if image == RowImage::After => {}
+                    TupleValue::Unchanged if may_be_unchanged(column.cell) => {}
                     TupleValue::Unchanged => return Err(INCOMPLETE),
                 }
                 columns = rest;

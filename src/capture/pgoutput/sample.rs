@@ -37,15 +37,27 @@ pub fn catalog() -> ServerCatalog {
     let columns =
         Vec::from_iter((1..).zip(COLUMNS).map(|(number, it)| json!([it.0, number, it.1, -1, "", false, "1"])));
     let types = serde_json::Map::from_iter(COLUMNS.map(|it| (it.1.to_string(), json!([it.2, true, 0, -1, null]))));
-    let orders =
-        json!([["public", "orders"], "r", true, false, true, 1, false, [], [[9, "1", false, false, false]], columns]);
+    let orders = json!([
+        ["public", "orders"],
+        "r",
+        true,
+        false,
+        true,
+        1,
+        false,
+        false,
+        [1],
+        [],
+        [[9, "1", false, false, false]],
+        columns
+    ]);
     let all =
         json!([[[9, "1", "holdfast", false, false, true, true, false]], { ORDERS.to_string(): orders }, types, 15, 2]);
     serde_json::from_str(&all.to_string()).expect("it has the form of catalog.sql")
 }
 
 pub fn captured(table: Arc<Table>) -> CapturedTable {
-    CapturedTable { table, patterns: Vec::from_iter(TablePattern::parse("public.orders")), parent: None, shard: None }
+    CapturedTable::new(table, Vec::from_iter(TablePattern::parse("public.orders")))
 }
 
 /// Without `from`, it begins at the snapshot.

@@ -9,6 +9,7 @@ use postgres_protocol::escape::escape_identifier;
 use super::catalog::{CatalogPublication, CatalogRelation, GeneratedKind, ServerCatalog, qualified};
 use super::layout::TableTree;
 use crate::blocking_error::BlockingError;
+use crate::kept::layout::RowKey;
 
 /// From this version on, stored generated columns can be published. All generated ones are part of a full identity.
 pub const PUBLISHES_GENERATED: u32 = 18;
@@ -23,6 +24,26 @@ pub struct TableSetup<'a> {
 
 fn generated(relation: &CatalogRelation, kind: GeneratedKind) -> Option<&str> {
     relation.columns.iter().find(|column| column.generated == kind).map(|column| &*column.name)
+}
+
+fn check_virtual_columns(relation: &CatalogRelation) -> Result<(), BlockingError> {
+    let Some(column) = generated(relation, GeneratedKind::Virtual) else { return Ok(()) };
+    let name = &relation.name;
+    let reason = format!(
+        "{name}.{column} is a virtual generated column: the table's updates fail while it is published with a full identity"
+    );
+    Err(BlockingError::server(reason, "make the column a stored one, or do not publish the table"))
+}
+
+fn remedy(steps: Vec<(String, String)>) -> String {
+    let statements = Vec::from_iter(steps.into_iter().map(|(_, statement)| statement)).join(" ");
+    // Behind a long query, an `alter table` would hold up all others.
+    format!("as the tables' owner, run `set lock_timeout = '2s'; {statements}`")
+}
+
+/// Can holdfast keep its rows, so that it needs no full identity?
+fn can_be_kept(tree: &TableTree, relation: &CatalogRelation) -> bool {
+    relation.has_default_identity && tree.row_key.is_ok()
 }
 
 impl TableSetup<'_> {
@@ -65,37 +86,68 @@ impl TableSetup<'_> {
         self.trees.iter().flat_map(|tree| &tree.relations).copied().filter(lacks_identity).collect()
     }
 
+    /// The key by which rows have to be kept. `empty`: as in `check_but_for`. They get a full identity in time if others have one.
+    pub fn kept_key(&self, empty: &[u32]) -> Option<RowKey> {
+        let with_rows = || {
+            let oids = self.trees.iter().flat_map(|tree| &tree.relations);
+            oids.map(|oid| (oid, &self.catalog.relations[oid])).filter(|(_, it)| it.kind == 'r')
+        };
+        let has_full = with_rows().any(|(_, it)| it.has_full_identity);
+        let needs_it = with_rows().any(|(oid, it)| !(it.has_full_identity || has_full && empty.contains(oid)));
+        self.trees.first()?.row_key.clone().ok().filter(|_| needs_it)
+    }
+
+    /// What it costs that rows are kept, and how to avoid that if it is safe.
+    pub fn advice_on_kept_rows(&self) -> Option<String> {
+        self.kept_key(&[])?;
+        let (_, first) = self.relations().find(|(_, it)| it.kind == 'r' && !it.has_full_identity)?;
+        let trees = Vec::from_iter(self.trees.iter().map(|tree| TableTree { row_key: Err(""), ..tree.clone() }));
+        let steps = TableSetup { trees: &trees, ..*self }.steps(&[]).ok();
+        let way_out = steps.map(|steps| format!(". If it is large, avoid that: {}", remedy(steps))).unwrap_or_default();
+        Some(format!(
+            "{} does not log its old rows, so holdfast keeps them on its disk, and reads the table twice{way_out}",
+            first.name
+        ))
+    }
+
     pub fn check(&self) -> Result<(), BlockingError> {
         self.check_but_for(&[])
     }
 
     /// `empty`: the oids of relations that need no full identity yet, since they have no row to change.
     pub fn check_but_for(&self, empty: &[u32]) -> Result<(), BlockingError> {
-        let (reasons, statements): (Vec<_>, Vec<_>) = self.steps(empty)?.into_iter().unzip();
-        let Some(first) = reasons.first() else { return Ok(()) };
-        // Behind a long query, an `alter table` would hold up all others.
-        let remedy = format!("as the tables' owner, run `set lock_timeout = '2s'; {}`", statements.join(" "));
-        Err(BlockingError::server(first, remedy))
+        let steps = self.steps(empty)?;
+        let Some((first, _)) = steps.first().cloned() else { return Ok(()) };
+        Err(BlockingError::server(first, remedy(steps)))
     }
 
     /// What is wrong, each with its statement, in the order in which these are safe.
     fn steps(&self, empty: &[u32]) -> Result<Vec<(String, String)>, BlockingError> {
         let (name, quoted, mut steps) = (self.publication, escape_identifier(self.publication), Vec::new());
         for (tree, relation) in self.relations() {
-            self.check_kind(relation).and(self.check_columns(tree, relation)).and(self.check_others(relation))?;
+            self.check_kind(relation)?;
+            if !can_be_kept(tree, relation) {
+                check_virtual_columns(relation).and(self.check_others(relation))?;
+            }
+            self.check_columns(tree, relation)?;
         }
         let can_publish_stored = self.catalog.major_version >= PUBLISHES_GENERATED;
-        let has_stored = self.relations().any(|(_, it)| generated(it, GeneratedKind::Stored).is_some());
+        let needs_stored = |(tree, relation): (&TableTree, &CatalogRelation)| match can_be_kept(tree, relation) {
+            true => tree.columns(relation).any(|column| column.generated == GeneratedKind::Stored),
+            false => generated(relation, GeneratedKind::Stored).is_some(),
+        };
+        let has_stored = self.relations().any(needs_stored);
         if can_publish_stored && has_stored && self.own().is_some_and(|own| !own.has_stored_columns) {
-            let reason = format!("publication {name} lacks generated columns, so updates fail under a full identity");
+            let reason = format!("publication {name} lacks generated columns, which capture or a full identity needs");
             steps.push((reason, format!("alter publication {quoted} set {STORED_COLUMNS};")));
         }
-        let used = self.trees.iter().flat_map(|tree| &tree.relations).filter(|oid| !empty.contains(oid));
-        for relation in
-            used.map(|oid| &self.catalog.relations[oid]).filter(|it| it.kind == 'r' && !it.has_full_identity)
-        {
-            let statement = format!("alter table {} replica identity full;", qualified(&relation.name));
-            steps.push((format!("{} does not log its old rows", relation.name), statement));
+        for tree in self.trees {
+            let used = tree.relations.iter().filter(|oid| !empty.contains(oid)).map(|oid| &self.catalog.relations[oid]);
+            for relation in used.filter(|it| it.kind == 'r' && !it.has_full_identity && !can_be_kept(tree, it)) {
+                let why = tree.row_key.as_ref().err().unwrap_or(&"its replica identity is not the default");
+                let statement = format!("alter table {} replica identity full;", qualified(&relation.name));
+                steps.push((format!("{} does not log its old rows, and {why}", relation.name), statement));
+            }
         }
         let unpublished = self.unpublished();
         let tables = Vec::from_iter(unpublished.iter().map(|it| format!("only {}", qualified(&it.name)))).join(", ");
@@ -150,19 +202,18 @@ impl TableSetup<'_> {
 
     fn check_columns(&self, tree: &TableTree, relation: &CatalogRelation) -> Result<(), BlockingError> {
         let name = &relation.name;
-        if let Some(column) = generated(relation, GeneratedKind::Virtual) {
-            let reason = format!(
-                "{name}.{column} is a virtual generated column: the table's updates fail while it is published with a full identity"
-            );
-            return Err(BlockingError::server(reason, "make the column a stored one, or do not publish the table"));
+        for column in tree.columns(relation) {
+            let what = match column.generated {
+                GeneratedKind::Virtual => "a virtual generated column, which is not logged",
+                GeneratedKind::Stored if self.catalog.major_version < PUBLISHES_GENERATED => {
+                    "a generated column, which is not logged before PostgreSQL 18"
+                }
+                GeneratedKind::Stored | GeneratedKind::No => continue,
+            };
+            let reason = format!("{name}.{} is {what}", column.name);
+            return Err(BlockingError::server(reason, "capture the columns that it is computed from"));
         }
-        match tree.columns(relation).find(|column| column.generated != GeneratedKind::No) {
-            Some(column) if self.catalog.major_version < PUBLISHES_GENERATED => Err(BlockingError::server(
-                format!("{name}.{} is a generated column, which is not logged before PostgreSQL 18", column.name),
-                "capture the columns that it is computed from",
-            )),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// A full identity must fit all publications of the table.

@@ -12,6 +12,7 @@ use super::connection::{PostgresConnection, from_json};
 use super::source::PostgresSource;
 use crate::binlog::column_mapping::find_columns;
 use crate::blocking_error::{BlockingError, WorkError};
+use crate::interface::FollowedTable;
 use crate::pgoutput::catalog::ServerCatalog;
 use crate::pgoutput::fingerprint::TableFingerprint;
 use crate::pgoutput::layout::TableTree;
@@ -25,6 +26,8 @@ const LOG_END: &str = "select pg_current_wal_insert_lsn() - '0/0'";
 pub struct CatalogWatch {
     source: PostgresSource,
     tables: Vec<CapturedTable>,
+    /// By table.
+    keeps_rows: Vec<bool>,
     /// The server sends the catalog only if its hash is another.
     hash: String,
     checked: Arc<CheckedCatalog>,
@@ -35,9 +38,11 @@ impl CatalogWatch {
     pub async fn new(
         connection: &mut PostgresConnection,
         source: PostgresSource,
-        tables: Vec<CapturedTable>,
+        followed: &[FollowedTable],
         fingerprints: Arc<TableFingerprints>,
     ) -> Result<Self, WorkError> {
+        let tables = Vec::from_iter(followed.iter().map(|it| it.captured.clone()));
+        let keeps_rows = followed.iter().map(|it| it.reading.kept_key.is_some()).collect();
         let catalog = ServerCatalog::query(tables.iter().flat_map(|it| &it.patterns));
         // The plan is kept while partitions are added, so it must not count on a small catalog.
         let prepare = format!(
@@ -46,7 +51,7 @@ impl CatalogWatch {
         );
         connection.query(&prepare).await?;
         let checked = Arc::new(CheckedCatalog { fingerprints, ..CheckedCatalog::default() });
-        Ok(Self { source, tables, hash: String::new(), checked })
+        Ok(Self { source, tables, keeps_rows, hash: String::new(), checked })
     }
 
     pub fn checked(&self) -> Arc<CheckedCatalog> {
@@ -70,6 +75,11 @@ impl CatalogWatch {
         }
         if !changed.is_empty() {
             return Err(BlockingError::read_again(changed, &reasons.join("; ")).into());
+        }
+        for (trees, _) in trees.iter_mut().zip(&self.keeps_rows).filter(|(_, keeps_rows)| !**keeps_rows) {
+            for tree in trees.iter_mut().filter(|tree| tree.row_key.is_ok()) {
+                tree.row_key = Err("its first update or delete has the table read again");
+            }
         }
         let trouble = self.source.setup(&catalog, &trees.concat()).check().err().map(|error| error.to_string());
         self.checked = Arc::new(CheckedCatalog { catalog, fingerprints: Arc::new(fingerprints), trees, trouble });

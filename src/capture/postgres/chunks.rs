@@ -16,7 +16,7 @@ use super::source::PostgresSource;
 use super::table_rows::{give_way, guarded, read_rows};
 use crate::blocking_error::WorkError;
 use crate::checkpoint::DefinedTable;
-use crate::chunks::key_bound::{KeyBound, chunk_order};
+use crate::chunks::key_bound::{KeyBound, chunk_order, shared_order};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
 use crate::pgoutput::catalog::ServerCatalog;
@@ -205,10 +205,7 @@ impl OpenChunk {
             let primary_key = primary_keys.get(&tree.root).map_or(&[][..], Vec::as_slice);
             chunk_order(&captured.table, &tree.mapping, primary_key, is_uuid)
         };
-        let shared = |one: Vec<usize>, other: Vec<usize>| {
-            one.into_iter().zip(other).map_while(|(one, other)| (one == other).then_some(one)).collect()
-        };
-        let order = trees.iter().map(order_of).reduce(shared).unwrap_or_default();
+        let order = shared_order(trees.iter().map(order_of));
         Ok(ChunkStart { seen: SeenCommits::Transactions(visible.clone()), order, estimated_rows })
     }
 }

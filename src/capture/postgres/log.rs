@@ -121,7 +121,7 @@ impl PostgresLog {
         self.reader.reconnect(confirmed, published);
 
         let (mut polling, mut task) = (session.connection, JoinSet::new());
-        let tables = self.reader.tables().iter().map(|it| it.captured.clone()).collect();
+        let tables = self.reader.tables();
         let catalog = CatalogWatch::new(&mut polling, source.clone(), tables, self.fingerprints.clone()).await?;
         let ((output, messages), saved) = (mpsc::channel(1), watch::Sender::new(Lsn(0)));
         let alive = interval(source.settings.server_heartbeat.duration());

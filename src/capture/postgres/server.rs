@@ -137,7 +137,7 @@ impl PostgresFacts {
              standbys",
         );
         let columns = (self.major_version >= PUBLISHES_GENERATED).then_some(
-            "PostgreSQL refuses a captured table's updates once it gets a virtual generated column; or a stored one, unless each of \
+            "PostgreSQL refuses the updates of a table with a full identity once it gets a virtual generated column; or a stored one, unless each of \
              its publications has publish_generated_columns = stored",
         );
         let idle = self.idle_slots.iter().filter(|name| *name != slot).map(|name| format!("nobody reads the slot {name} now, and it keeps log; if its source is gone, remove it with pg_drop_replication_slot"));

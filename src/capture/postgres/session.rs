@@ -17,6 +17,7 @@ use crate::interface::{
     FitFor, FollowedTable, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession, SourceSnapshot, Work,
 };
 use crate::join::key_match::{KeyMatch, TextKey, text_keys};
+use crate::kept::layout::RowKey;
 use crate::pgoutput::catalog::{ServerCatalog, qualified};
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
@@ -55,7 +56,27 @@ pub async fn empty_without_identity(
     connection.json(&query).await
 }
 
+/// The relations that need no identity yet.
+async fn excused(
+    connection: &mut PostgresConnection,
+    setup: &TableSetup<'_>,
+    purpose: FitFor,
+) -> Result<Vec<u32>, WorkError> {
+    match purpose {
+        FitFor::FirstReading => Ok(Vec::new()),
+        FitFor::ReadingAgain | FitFor::Following => empty_without_identity(connection, setup).await,
+    }
+}
+
 impl PostgresSession {
+    pub async fn advice_on_kept_rows(&mut self, tables: &[CapturedTable]) -> Result<Vec<String>, WorkError> {
+        let (catalog, mut advice) = (catalog_of(&mut self.connection, tables).await?, Vec::new());
+        for captured in tables {
+            advice.extend(self.source.setup(&catalog, &TableTree::all(&catalog, captured)?).advice_on_kept_rows());
+        }
+        Ok(advice)
+    }
+
     pub async fn examine(&mut self, tables: &[CapturedTable], purpose: FitFor) -> Result<(), WorkError> {
         let (catalog, mut trees) = (catalog_of(&mut self.connection, tables).await?, Vec::new());
         for captured in tables {
@@ -68,10 +89,7 @@ impl PostgresSession {
             trees.extend(TableTree::all(&catalog, captured)?);
         }
         let setup = self.source.setup(&catalog, &trees);
-        let empty = match purpose {
-            FitFor::FirstReading => Vec::new(),
-            FitFor::ReadingAgain | FitFor::Following => empty_without_identity(&mut self.connection, &setup).await?,
-        };
+        let empty = excused(&mut self.connection, &setup, purpose).await?;
         let mut wrong = Vec::from_iter(setup.check_but_for(&empty).err());
         if self.source.can_read && purpose != FitFor::Following {
             for tree in &trees {
@@ -159,6 +177,16 @@ impl SourceSession for PostgresSession {
 
     fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch> {
         Box::pin(self.find_key_match(table))
+    }
+
+    fn kept_key<'a>(&'a mut self, table: &'a CapturedTable, purpose: FitFor) -> Work<'a, Option<RowKey>> {
+        Box::pin(async move {
+            let catalog = catalog_of(&mut self.connection, std::slice::from_ref(table)).await?;
+            // It has changed since it was found to fit, so the next attempt parks it.
+            let trees = TableTree::all(&catalog, table).map_err(|error| WorkError::Failed(error.reason))?;
+            let setup = self.source.setup(&catalog, &trees);
+            Ok(setup.kept_key(&excused(&mut self.connection, &setup, purpose).await?))
+        })
     }
 
     fn check_log<'a>(&'a mut self, from: &'a Resume, published: Published<'a>) -> Work<'a, ()> {

@@ -106,7 +106,8 @@ impl ChangeSource for PostgresSource {
                 }
             }
             BlockingError::all(wrong)?;
-            Ok((format!("PostgreSQL {}", facts.version), facts.advice(&self.slot.name)))
+            let advice = [session.advice_on_kept_rows(tables).await?, facts.advice(&self.slot.name)].concat();
+            Ok((format!("PostgreSQL {}", facts.version), advice))
         })
     }
 

@@ -84,7 +84,7 @@ impl BatchCutter {
         let mut outgoing = Vec::new();
         for (index, (sent, parts)) in self.tables.iter_mut().zip(parts).enumerate() {
             for (at, part) in parts.iter().enumerate() {
-                // Joined rows may fill several batches. Within a compressed transaction they lie beyond `to`.
+                // Joined or kept rows may fill several batches. Within a compressed transaction, joined ones lie beyond `to`.
                 let last = part.positions().last().map_or(to, |last| Position(*last as u128));
                 let has_more = parts.get(at + 1).is_some_and(|next| next.partition == part.partition);
                 let span = sent
@@ -93,7 +93,8 @@ impl BatchCutter {
                 outgoing.push(OutgoingBatch {
                     table: index,
                     partition: part.partition,
-                    batch: sent.batch(span, at_ms, Some(part)),
+                    // Only the last part completes what was committed by then.
+                    batch: sent.batch(span, if has_more { 0 } else { at_ms }, Some(part)),
                     changes: part.changes,
                 });
             }

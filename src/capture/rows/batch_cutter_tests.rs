@@ -2,6 +2,9 @@ use holdfast_model::applied::Applied;
 use holdfast_model::schema::TableConfig;
 
 use super::*;
+use crate::rows::cell::SourceCell;
+use crate::rows::column_conversion::{ColumnConversion, UsedColumn};
+use crate::rows::row_buffer::RowBuffer;
 use arrow::array::RecordBatch;
 use proptest::prelude::*;
 
@@ -46,6 +49,19 @@ proptest! {
         let high = |applied: &Applied| applied.get(&source()).map(|progress| progress.high());
         prop_assert!(applied.iter().all(|applied| high(applied) == Some(Position(to))));
     }
+}
+
+#[test]
+fn i1_of_a_partitions_several_batches_only_the_last_has_the_watermark() {
+    let one_row = |position| {
+        let mut buffer = RowBuffer::new(table(), 1, holdfast_model::zone::Tz::UTC);
+        let used = UsedColumn { index: 0, conversion: ColumnConversion::Int { unsigned: false }, schema: None };
+        buffer.push(&[used.clone(), used], &[SourceCell::Int(1); 2], 1, Position(position)).expect("it fits");
+        buffer.cut()
+    };
+    let batches = cutter(50).cut(0, Position(20), 7_000, vec![[one_row(11), one_row(12)].concat()], false);
+    let times = Vec::from_iter(batches.iter().filter(|it| it.partition.0 == 0).map(|it| it.batch.header.time));
+    assert_eq!(times, [0, 7_000].map(BatchTime::watermark));
 }
 
 #[test]

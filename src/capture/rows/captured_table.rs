@@ -10,6 +10,7 @@ use holdfast_model::inheritance::Inheritance;
 use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::cell::ZeroDates;
 use super::shard::SourceShard;
 use super::table_names::{NameCase, TableName, TablePattern};
 
@@ -23,9 +24,16 @@ pub struct CapturedTable {
     pub parent: Option<Arc<CapturedTable>>,
     /// If other sources bring rows, too.
     pub shard: Option<SourceShard>,
+    pub zero_dates: ZeroDates,
+    /// Its source counts the existing rows.
+    pub can_read: bool,
 }
 
 impl CapturedTable {
+    pub fn new(table: Arc<Table>, patterns: Vec<TablePattern>) -> Self {
+        Self { table, patterns, parent: None, shard: None, zero_dates: ZeroDates::Null, can_read: true }
+    }
+
     /// The name of the rows' stream, after that of the source. Another `where` gives another one, so answers say that it was not read yet.
     pub fn stream(&self) -> String {
         let filter = self.table.filter.as_ref().map(|it| format!(" where {:016x}", xxh3_64(it.meaning().as_bytes())));

@@ -2,8 +2,10 @@
 //!
 //! Invariant: nothing is rounded or validated yet.
 
-/// A value of the database, before its conversion to a column of holdfast.
-#[derive(Debug, Clone, Copy, PartialEq)]
+use serde::{Deserialize, Serialize};
+
+/// A value of the database, before its conversion to a column of holdfast. Kept rows store it, so new variants go to the end.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum SourceCell<'a> {
     Null,
     Int(i64),
@@ -46,7 +48,7 @@ pub enum SourceCell<'a> {
 }
 
 /// A date and time as stored, not validated.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Civil {
     pub year: u16,
     pub month: u8,
@@ -57,6 +59,28 @@ pub struct Civil {
     pub micros: u32,
 }
 
+/// What MySQL's `0000-00-00` becomes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ZeroDates {
+    #[default]
+    Null,
+    /// For definitions that must not take it for null.
+    Unreadable,
+}
+
+impl ZeroDates {
+    #[inline]
+    pub fn refuse(self, cell: SourceCell<'_>) -> bool {
+        self == Self::Unreadable
+            && match cell {
+                SourceCell::Date(civil) | SourceCell::DateTime(civil) => civil.is_zero(),
+                SourceCell::Instant(micros) => micros == 0,
+                _ => false,
+            }
+    }
+}
+
 impl SourceCell<'_> {
     /// For messages that name a row by its key.
     pub fn shown(&self) -> String {
@@ -64,6 +88,7 @@ impl SourceCell<'_> {
             Self::Null => "null".into(),
             Self::Int(value) => value.to_string(),
             Self::Uint(value) | Self::Raw { value, .. } | Self::Label(value) | Self::Bits(value) => value.to_string(),
+            Self::Decimal { unscaled, scale: 0 } => unscaled.to_string(),
             Self::Text(text) => (*text).to_owned(),
             Self::Bytes(bytes) => String::from_utf8_lossy(bytes).chars().take(100).collect(),
             other => format!("{other:?}"),

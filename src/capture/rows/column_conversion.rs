@@ -137,6 +137,8 @@ pub enum FitError {
     TooFine(String),
     #[error("{0} is not a calendar date")]
     NoSuchDay(String),
+    #[error("it is a zero date, and the [[source]] has zero_dates = \"unreadable\"; give the row a date, or null")]
+    ZeroDate,
     #[error("its bytes are not text in the column's character set")]
     NotText,
     #[error("its enum or set has no label number {0}")]

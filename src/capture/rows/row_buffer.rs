@@ -18,7 +18,7 @@ use holdfast_model::table_history::RowTime;
 use holdfast_model::zone::Tz;
 
 use super::buffered_column::BufferedColumn;
-use super::cell::SourceCell;
+use super::cell::{SourceCell, ZeroDates};
 use super::column_conversion::{FitError, UsedColumn};
 use super::notable::{NotableRows, converted_row_name};
 use crate::position::LogPlace;
@@ -33,6 +33,7 @@ pub struct RowBuffer {
     table: Arc<Table>,
     partitions: u16,
     zone: Tz,
+    zero_dates: ZeroDates,
     /// The column that gets the source's name, and that name.
     source: Option<(usize, Arc<str>)>,
     columns: Vec<BufferedColumn>,
@@ -94,6 +95,7 @@ impl RowBuffer {
             partitions,
             source: None,
             zone,
+            zero_dates: ZeroDates::Null,
             weights: Vec::new(),
             positions: Vec::new(),
             partition_of: Vec::new(),
@@ -105,6 +107,10 @@ impl RowBuffer {
 
     pub fn of_source(self, name: &str) -> Self {
         Self { source: self.table.source_column().map(|column| (column, name.into())), ..self }
+    }
+
+    pub fn with_zero_dates(self, zero_dates: ZeroDates) -> Self {
+        Self { zero_dates, ..self }
     }
 
     pub fn table(&self) -> &Arc<Table> {
@@ -132,6 +138,9 @@ impl RowBuffer {
             let cell = origin(self.source.as_ref(), index, used).unwrap_or(*cell);
             if column.dropped {
                 values.push_missing(true);
+            } else if self.zero_dates.refuse(cell) {
+                values.push_missing(column.nullable);
+                wrong.get_or_insert((index, FitError::ZeroDate));
             } else if let Err(error) = values.push(column, &used.conversion, cell, self.zone) {
                 values.truncate(row);
                 values.push_missing(column.nullable);
@@ -160,7 +169,8 @@ impl RowBuffer {
             let mut value = BufferedColumn::new(column.kind);
             if !needed.contains(&at) {
                 value.push_missing(true);
-            } else if !matches!(value.push(column, &used[at].conversion, cell, self.zone), Ok(()) | Err(FitError::Null))
+            } else if self.zero_dates.refuse(cell)
+                || !matches!(value.push(column, &used[at].conversion, cell, self.zone), Ok(()) | Err(FitError::Null))
             {
                 return false;
             }
@@ -192,7 +202,8 @@ impl RowBuffer {
     /// The value of one of a row's key columns, whether the row is kept or not. `None`: it cannot be read.
     pub fn key_of(&self, used: &[UsedColumn], cells: &[SourceCell<'_>], at: usize) -> Option<Key> {
         let mut value = BufferedColumn::new(self.table.columns[at].kind);
-        value.push(&self.table.columns[at], &used[at].conversion, cells[at], self.zone).ok()?;
+        let cell = origin(self.source.as_ref(), at, &used[at]).unwrap_or(cells[at]);
+        value.push(&self.table.columns[at], &used[at].conversion, cell, self.zone).ok()?;
         value.into_key()
     }
 
@@ -291,7 +302,11 @@ impl RowBuffer {
         if self.weights.is_empty() {
             return Vec::new();
         }
-        let fresh = Self { source: self.source.clone(), ..Self::new(self.table.clone(), self.partitions, self.zone) };
+        let fresh = Self {
+            source: self.source.clone(),
+            zero_dates: self.zero_dates,
+            ..Self::new(self.table.clone(), self.partitions, self.zone)
+        };
         let Self { table, columns, mut weights, positions, partition_of, .. } = std::mem::replace(self, fresh);
         let kinds = table.columns.iter().map(|column| column.kind);
         let arrays: Vec<ArrayRef> = columns.into_iter().zip(kinds).map(|(values, kind)| values.array(kind)).collect();

@@ -10,12 +10,15 @@ use arrow::array::RecordBatch;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::{Position, Span};
 use holdfast_runtime::locks::lock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::blocking_error::WorkError;
 use crate::checkpoint::LogCheckpoint;
 use crate::checkpoint::pending::PendingReading;
 use crate::chunks::seen_changes::CommittedIds;
+use crate::interface::CutChanges;
+use crate::kept::index_service::KeptIndex;
+use crate::kept::old_rows::KeyedChange;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// Each has two connections, and a chunk in memory.
@@ -23,6 +26,8 @@ const MOST_READINGS: usize = 4;
 
 pub struct BesideLog {
     taps: Mutex<Vec<Weak<Mutex<TappedChanges>>>>,
+    /// By table.
+    offers: Mutex<BTreeMap<Arc<str>, OfferedIndex>>,
     wants_save: AtomicBool,
     saved: Mutex<SavedReadings>,
     /// Of tables.
@@ -40,7 +45,23 @@ struct SavedReadings {
 /// Of one cut.
 pub struct TappedCut {
     pub rows: Vec<(PartitionId, RecordBatch)>,
+    /// In place of the rows, while the index of kept rows is filled.
+    pub keyed: Vec<KeyedChange>,
     pub ids: CommittedIds,
+}
+
+/// It has all rows of its table, apart from the changes in the tap.
+struct OfferedIndex {
+    index: KeptIndex,
+    tap: LogTap,
+    taken: oneshot::Sender<Position>,
+}
+
+pub struct FilledIndex {
+    pub table: Arc<str>,
+    pub index: KeptIndex,
+    /// It still lacks these.
+    pub changes: Vec<KeyedChange>,
 }
 
 struct TappedChanges {
@@ -62,6 +83,7 @@ impl Default for BesideLog {
     fn default() -> Self {
         Self {
             taps: Mutex::default(),
+            offers: Mutex::default(),
             wants_save: AtomicBool::new(false),
             saved: Mutex::default(),
             reading_turns: Semaphore::new(MOST_READINGS),
@@ -80,15 +102,37 @@ impl BesideLog {
         LogTap(changes)
     }
 
-    /// To be called for each cut, before it is published.
-    pub fn pass_on<'a>(&self, cut: Span, ids: &CommittedIds, rows_of: impl Fn(&str) -> &'a [PartitionBuffer]) {
+    /// To be called for each cut, before it is published. `from`: where it begins.
+    pub fn pass_on(&self, from: Position, cut: &CutChanges, index_of: impl Fn(&str) -> Option<usize>) {
         let mut taps = lock(&self.taps);
         taps.retain(|tap| tap.strong_count() > 0);
         for tap in taps.iter().filter_map(Weak::upgrade) {
             let mut tap = lock(&tap);
-            let rows = rows_of(&tap.table);
-            tap.add(cut, ids, rows);
+            let table = index_of(&tap.table);
+            let rows = table.and_then(|at| cut.rows.get(at)).map_or(&[][..], Vec::as_slice);
+            let keyed = table.and_then(|at| cut.keyed.get(&at)).map_or(&[][..], Vec::as_slice);
+            tap.add(Span { from, to: cut.to }, &cut.ids, rows, keyed);
         }
+    }
+
+    /// Resolves with the position at which the follower has taken the index over. It fails if the tap has missed changes.
+    pub fn offer(&self, table: &Arc<str>, index: KeptIndex, tap: LogTap) -> oneshot::Receiver<Position> {
+        let (taken, position) = oneshot::channel();
+        lock(&self.offers).insert(table.clone(), OfferedIndex { index, tap, taken });
+        position
+    }
+
+    /// For the follower, after a cut at this commit. A tap is further while a new follower reads the log again.
+    pub fn take_filled(&self, at: Position) -> Vec<FilledIndex> {
+        let mut offers = lock(&self.offers);
+        let is_due = |(_, offer): &(_, OfferedIndex)| offer.taken.is_closed() || offer.tap.followed_to() == at;
+        let (due, others): (BTreeMap<_, _>, _) = std::mem::take(&mut *offers).into_iter().partition(is_due);
+        *offers = others;
+        let take = |(table, OfferedIndex { index, tap, taken })| {
+            let changes = tap.take().ok()?.0.into_iter().flat_map(|cut| cut.keyed).collect();
+            taken.send(at).ok().map(|()| FilledIndex { table, index, changes })
+        };
+        due.into_iter().filter_map(take).collect()
     }
 
     pub fn request_save(&self) {
@@ -112,7 +156,7 @@ impl BesideLog {
 }
 
 impl TappedChanges {
-    fn add(&mut self, cut: Span, ids: &CommittedIds, parts: &[PartitionBuffer]) {
+    fn add(&mut self, cut: Span, ids: &CommittedIds, parts: &[PartitionBuffer], keyed: &[KeyedChange]) {
         let followed = self.followed.get_or_insert(Span { from: cut.from, to: cut.from });
         let known = followed.to.max(self.floor);
         followed.to = followed.to.max(cut.to);
@@ -124,9 +168,11 @@ impl TappedChanges {
         let rows = Vec::from_iter(parts.iter().filter_map(new));
         // The parts of a cut share their arrays.
         self.bytes += rows.first().map_or(0, |(_, rows)| rows.get_array_memory_size() + size_of_val(&**ids));
+        let keyed = &keyed[keyed.partition_point(|change| change.position <= known)..];
+        self.bytes += keyed.iter().map(KeyedChange::bytes).sum::<usize>();
         self.has_missed |= cut.from > known || self.bytes > self.most_bytes && !self.cuts.is_empty();
-        if !self.has_missed && !rows.is_empty() {
-            self.cuts.push(TappedCut { rows, ids: ids.clone() });
+        if !self.has_missed && (!rows.is_empty() || !keyed.is_empty()) {
+            self.cuts.push(TappedCut { rows, keyed: keyed.to_vec(), ids: ids.clone() });
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::checkpoint::{DefinedTable, LogCheckpoint, TableReading, TableReadings};
 use crate::join::key_match::KeyMatch;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::cell::ZeroDates;
 use crate::rows::table_names::NameCase;
 
 /// Why tables are read again, and which.
@@ -47,6 +48,9 @@ pub fn rules(captured: &CapturedTable, key_match: KeyMatch) -> u64 {
         // A release that knows no other match then reads the table again, and does not misread its index.
         described.extend(serde_json::to_vec(&key_match).expect("it is plain data"));
     }
+    if captured.zero_dates == ZeroDates::Unreadable {
+        described.extend(b" zero dates are unreadable");
+    }
     xxh3_64(&described)
 }
 
@@ -61,7 +65,7 @@ pub fn readings(log: &LogCheckpoint, tables: &[CapturedTable]) -> TableReadings 
         if tables.iter().all(|captured| *captured.table.name != **name) {
             (reading.rules, reading.pending) = (None, None);
             if reading.was_read {
-                reading.suspicions.skipped.add_undated();
+                reading.suspicions.skipped.add_of_any_time();
             }
         }
     }
@@ -113,7 +117,11 @@ pub fn tables_to_read(
         let is_moved = log.zones.get(&**name).is_some_and(|before| *before != zone(captured));
         let reason = match () {
             () if read_by.is_none() => "is new in the source, or was not followed all the time",
-            () if defined(log, captured).any(|it| it.since == Position::LAST) => "was not read to its end",
+            () if defined(log, captured).any(|it| it.since == Position::LAST)
+                || pending.is_some_and(|it| it.is_filling) =>
+            {
+                "was not read to its end"
+            }
             () if defined(log, captured).any(is_unread) => "has columns that were not read so far",
             () if pending.is_none()
                 && reading.and_then(|it| it.captured_from) != captured.table.history.captured_from() =>
@@ -157,12 +165,7 @@ mod tests {
         let columns = format!("columns = {{ m = 'int', at = 'date', amount = {{ type = 'int', from = [{amount}] }} }}");
         let text = format!("name = '{name}'\nkey = []\npartition_by = 'm'\ntime = 'at'\n{columns}");
         let table = Table::new(&toml::from_str(&text).expect("a table")).expect("it is consistent");
-        CapturedTable {
-            parent: None,
-            shard: None,
-            table: table.into(),
-            patterns: vec![TablePattern::parse(&format!("shop.{name}")).expect("a name")],
-        }
+        CapturedTable::new(table.into(), vec![TablePattern::parse(&format!("shop.{name}")).expect("a name")])
     }
 
     /// As the last release saved it for `orders` and `items`.
@@ -204,6 +207,8 @@ mod tests {
         assert_eq!(to_read(&log, &both), "");
         assert_eq!(to_read(&log, &[captured("orders", "'net'"), captured("items", "")]), "orders");
         assert_eq!(to_read(&log, &[captured("refunds", "")]), "refunds");
+        let strict = CapturedTable { zero_dates: ZeroDates::Unreadable, ..captured("items", "") };
+        assert_eq!(to_read(&log, &[strict]), "items");
         assert_eq!(to_read(&after_following(log, &both[..1]), &both), "items");
     }
 

@@ -40,9 +40,9 @@ use crate::rows::table_names::TableName;
 
 const POLL: Duration = Duration::from_millis(5);
 /// While nothing is read, changes are taken back so often.
-const IDLE_POLL: Duration = Duration::from_millis(100);
+pub const IDLE_POLL: Duration = Duration::from_millis(100);
 /// Of one chunk. The pauses between them outlast a usual migration.
-const MOST_FAILURES: u32 = 8;
+pub const MOST_FAILURES: u32 = 8;
 const UNKNOWN_KEY: &str = "a row whose key cannot be read has changed meanwhile";
 
 pub trait ChunkConsumer: Send {
@@ -88,7 +88,25 @@ impl ChunkedTable<'_> {
         Ok(ChunkProgress::at(started(&self.tap(floor)).await?, mq_from))
     }
 
-    async fn connect(self) -> Result<Box<dyn SourceChunks>, WorkError> {
+    /// Waits until the tap has the changes up to a chunk's end. False: the log is far behind, and they cannot wait for that chunk.
+    pub async fn await_log(self, tap: &LogTap, end: Position) -> Result<bool, WorkError> {
+        let mut stall = LogStall::new();
+        while tap.followed_to() < end {
+            if tap.is_half_full() {
+                return Ok(false);
+            }
+            stall.wait(tap).await?;
+        }
+        Ok(true)
+    }
+
+    /// Once the log has passed the last chunk.
+    pub async fn confirm(self, chunks: &mut dyn SourceChunks) -> Result<(), SnapshotFailure> {
+        let followed = self.parts.known.get(&self.captured.table.name).defined;
+        chunks.confirm(&followed).await?.map_or(Ok(()), |name| Err(SnapshotFailure::OtherDefinition(name)))
+    }
+
+    pub async fn connect(self) -> Result<Box<dyn SourceChunks>, WorkError> {
         let mut session = self.source.connect().await?;
         if session.server() != self.server {
             return Err(WorkError::other_server());
@@ -99,17 +117,17 @@ impl ChunkedTable<'_> {
 }
 
 /// Fails once the log has stood still for long.
-struct LogStall {
+pub struct LogStall {
     position: Position,
     since: Instant,
 }
 
 impl LogStall {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self { position: Position::ZERO, since: timer_instant() }
     }
 
-    async fn wait(&mut self, tap: &LogTap) -> Result<(), WorkError> {
+    pub async fn wait(&mut self, tap: &LogTap) -> Result<(), WorkError> {
         if tap.followed_to() > self.position {
             *self = Self { position: tap.followed_to(), since: timer_instant() };
         }
@@ -121,7 +139,7 @@ impl LogStall {
     }
 }
 
-async fn started(tap: &LogTap) -> Result<Position, WorkError> {
+pub async fn started(tap: &LogTap) -> Result<Position, WorkError> {
     let mut stall = LogStall::new();
     loop {
         match tap.start() {
@@ -306,17 +324,12 @@ impl<'a> ChunkedSnapshot<'a> {
             self.pace.on_undivided();
             return Ok(ChunkOutcome::RowsAreLeft);
         }
-        let mut stall = LogStall::new();
-        while self.tap.followed_to() < end.position() {
-            if self.tap.is_half_full() {
-                // The log is far behind, and its changes cannot wait for this chunk.
-                drop(held);
-                self.idle_until_followed(end.position()).await?;
-                return Ok(ChunkOutcome::RowsAreLeft);
-            }
-            stall.wait(&self.tap).await?;
+        if !self.table.await_log(&self.tap, end.position()).await? {
+            drop(held);
+            self.idle_until_followed(end.position()).await?;
+            return Ok(ChunkOutcome::RowsAreLeft);
         }
-        self.confirm(chunks).await?;
+        self.table.confirm(chunks).await?;
         self.is_between_chunks = false;
         self.take_back(Some(ReadChunk { until: until.as_ref(), seen })).await?;
         for part in ChunkRows::below(held.parts, until.as_ref()) {
@@ -344,15 +357,10 @@ impl<'a> ChunkedSnapshot<'a> {
             let has_passed = self.tap.followed_to() >= end.position();
             self.take_back(Some(ReadChunk { until: None, seen })).await?;
             if has_passed {
-                return self.confirm(chunks).await.map(|()| ChunkOutcome::TableIsRead);
+                return self.table.confirm(chunks).await.map(|()| ChunkOutcome::TableIsRead);
             }
             stall.wait(&self.tap).await?;
         }
-    }
-
-    async fn confirm(&mut self, chunks: &mut dyn SourceChunks) -> Result<(), SnapshotFailure> {
-        let followed = self.table.parts.known.get(&self.table.captured.table.name).defined;
-        chunks.confirm(&followed).await?.map_or(Ok(()), |name| Err(SnapshotFailure::OtherDefinition(name)))
     }
 
     async fn idle_until_followed(&mut self, position: Position) -> Result<(), WorkError> {
@@ -390,7 +398,7 @@ impl<'a> ChunkedSnapshot<'a> {
         let (cuts, to) = self.tap.take()?;
         let unread = UnreadRows { from: self.next.as_ref(), chunk };
         let mut seen = BTreeMap::<PartitionId, Vec<RecordBatch>>::new();
-        for TappedCut { rows, ids } in cuts {
+        for TappedCut { rows, ids, .. } in cuts {
             for (partition, rows) in rows {
                 let rows = rows_where(&rows, |row| unread.see(&rows, row, &ids));
                 let rows = rows.ok_or_else(|| WorkError::Failed(UNKNOWN_KEY.into()))?;

@@ -9,7 +9,7 @@ use crate::checkpoint::TableReading;
 use crate::interface::{ChangeSource, FitFor, SourceSession};
 use crate::rows::captured_table::CapturedTable;
 
-/// Why the table cannot be captured, if so. Notes its `found_actions` and `found_key_match`.
+/// Why the table cannot be captured, if so. Notes what a reading would put in force.
 pub async fn misfit(
     parts: &CaptureParts,
     session: &mut dyn SourceSession,
@@ -31,6 +31,11 @@ pub async fn misfit(
         Ok(found) => parts.known.change(&captured.table.name, |table| table.found_key_match = found),
         Err(WorkError::Blocked(error)) => return Ok(Some(error)),
         Err(error) => return Err(error),
+    }
+    // A table that is followed keeps its rows as it did when it was read.
+    if purpose != FitFor::Following {
+        let found = session.kept_key(captured, purpose).await?;
+        parts.known.change(&captured.table.name, |table| table.found_kept_key = found);
     }
     Ok(None)
 }

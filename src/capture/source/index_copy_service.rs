@@ -10,7 +10,7 @@ use holdfast_runtime::locks::lock;
 use holdfast_tiers::{TierError, cold};
 use tracing::warn;
 
-use super::joining_service::HeldRuns;
+use super::held_runs_service::HeldRuns;
 use super::parts_service::CaptureParts;
 use crate::checkpoint::{Checkpoint, JoinRuns};
 

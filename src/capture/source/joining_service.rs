@@ -1,25 +1,24 @@
-//! Runs the joins of a source while its log is followed, and tells each checkpoint the indexes of its position.
+//! Runs the joins of a source while its log is followed, and tells each checkpoint the indexes of its position: theirs, and those of
+//! kept rows.
 //!
 //! Invariant: a checkpoint lies at a commit at which the runs had all of each index. A table and all that it inherits from are
 //! read from one snapshot, so the log skips the same changes of both.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use holdfast_model::position::Position;
-use holdfast_runtime::clock::instant;
-use holdfast_tiers::TierError;
 use holdfast_tiers::archive::file_service::{Compute, OffThread};
-use holdfast_tiers::join_index::run_service::JoinRun;
 
+use super::held_runs_service::{HeldRuns, fetch_runs, index_failure};
+use super::kept_rows_service::KeptTables;
 use super::parts_service::CaptureParts;
 use crate::blocking_error::BlockingError;
 use crate::cascade::child_rows::keys;
 use crate::cascade::parent_deletes::{CascadeLink, ParentDelete};
 use crate::checkpoint::{JoinRuns, NamedRun};
-use crate::interface::ChangeSource;
+use crate::interface::{ChangeSource, CutChanges};
 use crate::join::count_service::JoinCounter;
 use crate::join::erased_owners::ErasedOwners;
 use crate::join::index_service::JoinIndex;
@@ -31,16 +30,6 @@ use crate::rows::row_buffer::PartitionBuffer;
 
 /// A changing index is saved at every so many saves of the checkpoint: each time costs a file in cold storage.
 const SAVE_FACTOR: i64 = 5;
-
-/// By the name of a `[[table]]`. Their files stay while they are held.
-#[derive(Clone, Default)]
-pub struct HeldRuns(pub BTreeMap<String, Vec<Arc<JoinRun>>>);
-
-impl HeldRuns {
-    pub fn named(&self) -> JoinRuns {
-        self.0.iter().map(|(table, runs)| (table.clone(), runs.iter().map(|run| run.named()).collect())).collect()
-    }
-}
 
 struct TableJoin {
     layout: Arc<JoinLayout>,
@@ -80,6 +69,7 @@ pub struct SourceJoins {
     source: Arc<dyn ChangeSource>,
     /// By table. One is lost if its work is interrupted.
     joins: BTreeMap<usize, TableJoin>,
+    kept: KeptTables,
     erased: ErasedOwners,
     /// Each holds for the checkpoints from its position on.
     versions: VecDeque<(Position, HeldRuns)>,
@@ -87,14 +77,7 @@ pub struct SourceJoins {
 }
 
 pub fn join_failure(parts: &CaptureParts, table: usize, error: &anyhow::Error) -> BlockingError {
-    let table = &parts.tables[table].table;
-    let reason = format!("'{}' cannot be joined with its parent: {error:#}", table.present_name);
-    // The checkpoint's index is still whole, and a reading would need even more space.
-    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-    if error.chain().filter_map(|cause| cause.downcast_ref()).any(is_full) {
-        return BlockingError::server(reason, "free space in this node's data folder");
-    }
-    BlockingError::read_again(vec![table.name.clone()], &reason)
+    index_failure(&parts.tables[table].table, "cannot be joined with its parent", error)
 }
 
 async fn open_index(
@@ -103,23 +86,7 @@ async fn open_index(
     named: Option<&Vec<NamedRun>>,
     erased: &ErasedOwners,
 ) -> Result<TableJoin> {
-    let (files, mut runs) = (parts.join_files()?, Vec::new());
-    for named in named.context("the checkpoint has no index")? {
-        let lease = files.open(named);
-        let mut run = JoinRun::of_checkpoint(lease.clone());
-        for file in 0..named.files {
-            let begun = instant();
-            run.add_file(loop {
-                match lease.fetch(file).await {
-                    // Cold may be starting, too. But today's numbers do not wait for it (design I12).
-                    Err(error) if error.is::<TierError>() && begun.elapsed() < parts.settings.answer.duration() => {}
-                    fetched => break fetched?,
-                }
-                tokio::time::sleep(parts.settings.retry_first.duration()).await;
-            });
-        }
-        runs.push(Arc::new(run));
-    }
+    let (files, runs) = (parts.join_files()?, fetch_runs(parts, named).await?);
     let counter = JoinCounter::start(layout.clone(), runs.clone(), erased.clone())?;
     Ok(TableJoin { index: JoinIndex::new(layout.clone(), files, parts.join_limits(), runs), layout, counter })
 }
@@ -138,7 +105,27 @@ impl SourceJoins {
             let opened = open_index(parts, layout.into(), saved.get(&*captured.table.name), &erased).await;
             joins.insert(at, opened.map_err(|error| join_failure(parts, at, &error))?);
         }
-        Ok(Self { source, joins, erased, versions: VecDeque::new(), flushed_ms: parts.clock.now_ms() })
+        let kept = KeptTables::open(parts, saved).await?;
+        Ok(Self { source, joins, kept, erased, versions: VecDeque::new(), flushed_ms: parts.clock.now_ms() })
+    }
+
+    /// Those whose rows are kept.
+    pub fn kept_tables(&self) -> Vec<usize> {
+        self.kept.tables()
+    }
+
+    /// Call it first for each cut.
+    pub async fn restore_old_rows(&mut self, parts: &CaptureParts, cut: &mut CutChanges) -> Result<(), BlockingError> {
+        self.kept.restore(parts, &self.erased, cut).await
+    }
+
+    /// Takes over the indexes of kept rows that are complete by the cut at this commit.
+    pub async fn take_filled(&mut self, parts: &CaptureParts, at: Position) -> Result<(), BlockingError> {
+        if self.kept.take_filled(parts, &self.erased, at).await? {
+            // Until a checkpoint has them, a restart begins their readings anew.
+            self.flushed_ms = 0;
+        }
+        Ok(())
     }
 
     /// Call it after a migration, which may have given a key another collation. The next `end_cut` acts on it.
@@ -221,7 +208,7 @@ impl SourceJoins {
         is_commit: bool,
         is_last: bool,
     ) -> Result<bool, BlockingError> {
-        if self.joins.is_empty() {
+        if self.joins.is_empty() && self.kept.is_empty() {
             return Ok(true);
         }
         let now_ms = parts.clock.now_ms();
@@ -229,6 +216,7 @@ impl SourceJoins {
             let erased = std::cmp::max_by_key(parts.erased_owners(), self.erased.clone(), ErasedOwners::count);
             let has_erased_more = erased.count() > self.erased.count();
             (self.flushed_ms, self.erased) = (now_ms, erased);
+            self.kept.flush(parts, &self.erased).await?;
             for table in Vec::from_iter(self.joins.keys().copied()) {
                 let flush = move |join: &mut TableJoin, erased: &ErasedOwners| {
                     join.index.flush().and_then(|()| join.index.merge())?;
@@ -245,13 +233,14 @@ impl SourceJoins {
             join.check(parts).map_err(|error| join_failure(parts, *table, &error))?;
             join.report(parts);
         }
-        Ok(is_commit && self.joins.values().all(|join| join.index.is_flushed()))
+        Ok(is_commit && self.kept.is_flushed() && self.joins.values().all(|join| join.index.is_flushed()))
     }
 
     /// A checkpoint may be saved at the last cut.
-    pub fn add_candidate(&mut self, at: Position) {
-        let runs =
+    pub fn add_candidate(&mut self, parts: &CaptureParts, at: Position) {
+        let mut runs =
             HeldRuns(self.joins.values().map(|it| (it.layout.table().name.to_string(), it.index.runs())).collect());
+        self.kept.add_runs(parts, &mut runs);
         if self.versions.back().is_none_or(|(_, last)| last.named() != runs.named()) {
             self.versions.push_back((at, runs));
         }

@@ -18,6 +18,7 @@ use crate::checkpoint::pending::PendingReading;
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
 use crate::join::key_match::KeyMatch;
+use crate::kept::layout::RowKey;
 use crate::rows::table_names::TableName;
 
 #[derive(Debug, Clone, Default)]
@@ -30,6 +31,8 @@ pub struct KnownTable {
     pub found_actions: KeyActions,
     /// Likewise.
     pub found_key_match: KeyMatch,
+    /// Likewise.
+    pub found_kept_key: Option<RowKey>,
     /// Its tables, as the log's follower has them now.
     pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.
@@ -56,6 +59,8 @@ pub struct KnownTable {
     pub watched_since_ms: Option<i64>,
     /// Its counted rows could not be had, so its next reading begins from scratch.
     pub lacks_counted_rows: bool,
+    /// Its key does not divide it into chunks, so kept rows need one snapshot.
+    pub has_undivided_key: bool,
     /// Of the reading beside the log, and why its last attempt has failed.
     pub progress: Option<ReadingProgress>,
     pub reading_failure: Option<String>,
@@ -95,6 +100,10 @@ impl fmt::Display for ReadingProgress {
 impl KnownTable {
     pub fn pending(&self) -> Option<&PendingReading> {
         self.reading.as_ref()?.pending.as_ref()
+    }
+
+    pub fn end_filling(&mut self) {
+        self.reading.iter_mut().flat_map(|reading| &mut reading.pending).for_each(|it| it.is_filling = false);
     }
 
     /// Puts it in force.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use holdfast_model::block::Day;
-use holdfast_model::position::{Position, Span};
+use holdfast_model::position::Position;
 use holdfast_model::suspicion::SuspicionCause;
 use holdfast_runtime::metrics::SourceLabel;
 use holdfast_tiers::TierError;
@@ -82,7 +82,7 @@ pub struct LogFollower {
     pub is_fenced: bool,
     /// Rows that the database had by this time may have taken the direct path (Unix milliseconds).
     direct_until_ms: i64,
-    /// A cut was lost, since its cascades or joins are not known. Nothing later may be published: the next follower begins at the checkpoint.
+    /// A cut was lost, since its old rows, cascades or joins are not known. Nothing later may be published: the next follower begins at the checkpoint.
     lost_cut: Option<BlockingError>,
     /// They open the gaps of suspected tables, ahead of the next cut.
     openings: Vec<OutgoingBatch>,
@@ -200,12 +200,16 @@ impl LogFollower {
         }
         // Do not use the events' own times: a session can set them to anything.
         let at_ms = self.at_ms;
-        let changed = self.log.cut(self.blocked_at);
+        let mut changed = self.log.cut(self.blocked_at);
         if changed.have_tables_changed {
             self.note_tables(parts);
         }
         self.note_suspicions(parts, &changed);
-        self.pass_to_readings(parts, &changed);
+        self.note_interruption(parts, self.joins.kept_tables().into_iter());
+        self.lost_cut = self.share_cut(parts, &mut changed).await.err();
+        if self.lost_cut.is_some() {
+            return;
+        }
         let CutChanges { to, is_commit, rows, deletes, changes, notable, have_tables_changed, .. } = changed;
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
@@ -229,7 +233,7 @@ impl LogFollower {
         let mq_from = self.rewind.offsets_for(resume.place);
         // Once the log must be read again, no later checkpoint is valid.
         if can_save && !self.publisher.must_reread() {
-            self.joins.add_candidate(to);
+            self.joins.add_candidate(parts, to);
             self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, mq_from });
         }
         self.open_gaps_of_suspicions(parts).await;
@@ -241,13 +245,11 @@ impl LogFollower {
         }
     }
 
-    fn pass_to_readings(&mut self, parts: &CaptureParts, cut: &CutChanges) {
-        let from = std::mem::replace(&mut self.cut_to, cut.to);
-        let rows_of = |name: &str| {
-            let mut all = parts.tables.iter().zip(&cut.rows);
-            all.find(|(captured, _)| *captured.table.name == *name).map_or(&[][..], |(_, rows)| rows)
-        };
-        parts.beside.pass_on(Span { from, to: cut.to }, &cut.ids, rows_of);
+    /// Gives its changes their old rows, and passes them to the readings beside the log.
+    async fn share_cut(&mut self, parts: &CaptureParts, cut: &mut CutChanges) -> Result<(), BlockingError> {
+        self.joins.restore_old_rows(parts, cut).await?;
+        parts.beside.pass_on(std::mem::replace(&mut self.cut_to, cut.to), cut, |name| parts.index_of(name));
+        if cut.is_commit { self.joins.take_filled(parts, cut.to).await } else { Ok(()) }
     }
 
     fn note_suspicions(&mut self, parts: &CaptureParts, cut: &CutChanges) {
@@ -333,6 +335,12 @@ impl LogFollower {
         }
     }
 
+    /// Call it before any wait in which a cut is held, since the future may be dropped.
+    fn note_interruption(&mut self, parts: &CaptureParts, tables: impl Iterator<Item = usize>) {
+        let names = tables.map(|table| parts.tables[table].table.name.clone()).collect();
+        self.lost_cut = Some(BlockingError::read_again(names, "the search for changed rows was interrupted"));
+    }
+
     /// Adds the rows that went with deleted parents, and the inherited columns. Can a checkpoint lie at this cut?
     async fn complete(
         &mut self,
@@ -344,9 +352,7 @@ impl LogFollower {
         let is_child = |table: &usize| self.joins.has(*table) || self.links.iter().any(|link| link.child == *table);
         let mut children: Vec<usize> = (0..parts.tables.len()).filter(is_child).collect();
         children.sort_by_key(|child| parts.tables[*child].ancestors().count());
-        // Set before any wait, since this future may be dropped.
-        let names = children.iter().map(|child| parts.tables[*child].table.name.clone()).collect();
-        self.lost_cut = Some(BlockingError::read_again(names, "the search for changed children was interrupted"));
+        self.note_interruption(parts, children.iter().copied().chain(self.joins.kept_tables()));
         if cut.have_tables_changed {
             self.joins.find_key_matches(parts).await?;
         }

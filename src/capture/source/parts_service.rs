@@ -30,6 +30,7 @@ use crate::checkpoint::CheckpointStore;
 use crate::compare::counted_service::CountedSide;
 use crate::join::JoinLimits;
 use crate::join::erased_owners::ErasedOwners;
+use crate::kept::layout::RowKey;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
@@ -64,7 +65,7 @@ pub struct CaptureParts {
     pub beside: Arc<BesideLog>,
     /// `None`: nothing is verified, and a table that is read again begins from scratch.
     pub counted: Option<CountedSide>,
-    /// `None`: no table can inherit.
+    /// `None`: no table can inherit, or have its rows kept.
     pub join_folder: Option<Arc<JoinFolder>>,
 }
 
@@ -81,7 +82,13 @@ impl CaptureParts {
     pub fn buffer(&self, captured: &CapturedTable) -> RowBuffer {
         // The join says which partition a row is in.
         let partitions = if captured.table.inherits() { 1 } else { self.partitions };
-        RowBuffer::new(captured.unjoined(), partitions, self.zone(captured)).of_source(&self.source.name)
+        RowBuffer::new(captured.unjoined(), partitions, self.zone(captured))
+            .of_source(&self.source.name)
+            .with_zero_dates(captured.zero_dates)
+    }
+
+    pub fn index_of(&self, table: &str) -> Option<usize> {
+        self.tables.iter().position(|captured| *captured.table.name == *table)
     }
 
     /// Both by their index in `tables`.
@@ -94,9 +101,20 @@ impl CaptureParts {
         captured.table.inherits() || self.tables.iter().any(|heir| heir.inherits_from(captured))
     }
 
+    /// Is it part of a join, or the child of a cascade?
+    pub fn is_linked(&self, captured: &CapturedTable) -> bool {
+        self.is_joined(captured) || self.known.get(&captured.table.name).found_actions.cascade.is_some()
+    }
+
     /// Its changes cannot be completed from a part of its rows, so all are read before the log is followed.
     pub fn needs_snapshot(&self, captured: &CapturedTable) -> bool {
-        self.is_joined(captured) || self.known.get(&captured.table.name).found_actions.cascade.is_some()
+        let known = self.known.get(&captured.table.name);
+        self.is_linked(captured) || known.found_kept_key.is_some() && known.has_undivided_key
+    }
+
+    /// The key by which its rows are kept now.
+    pub fn kept_key(&self, captured: &CapturedTable) -> Option<RowKey> {
+        self.known.get(&captured.table.name).reading?.kept_key.filter(|_| !self.is_parked(captured))
     }
 
     pub fn join_files(&self) -> anyhow::Result<SourceJoinFiles> {
@@ -104,7 +122,11 @@ impl CaptureParts {
     }
 
     pub fn join_limits(&self) -> JoinLimits {
-        self.settings.join_limits(self.tables.iter().filter(|captured| captured.table.inherits()).count())
+        let indexes = |captured: &CapturedTable| {
+            let keeps_rows = self.kept_key(captured).or(self.known.get(&captured.table.name).found_kept_key).is_some();
+            usize::from(captured.table.inherits()) + usize::from(keeps_rows)
+        };
+        self.settings.join_limits(self.tables.iter().map(indexes).sum())
     }
 
     pub fn erased_owners(&self) -> ErasedOwners {

@@ -20,10 +20,12 @@ use tracing::{info, warn};
 use super::by_difference_service::{self, COUNTING_WAIT, EarlierStreams};
 use super::chunked_snapshot_service::{ChunkConsumer, ChunkedSnapshot, ChunkedTable};
 use super::counted_at_service::CountedAt;
+use super::filling_service::IndexFilling;
 use super::fitness_service::cannot_be_read;
 use super::known_tables::ReadingProgress;
 use super::parts_service::{CaptureParts, CaptureReport, note_fetched};
 use super::reading_stream_service::ReadingStream;
+use super::retraction_service::mq_ends;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::{ChunkProgress, PendingReading, PendingStage, READING_END};
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
@@ -140,7 +142,11 @@ impl TableReader {
             || matches!(error, WorkError::Blocked(_)) && cannot_be_read(parts, &**source, &self.captured).await
     }
 
-    async fn attempt(&self, pending: &mut PendingReading, rest: Duration) -> Result<(), SnapshotFailure> {
+    async fn attempt(&self, pending: &mut PendingReading, mut rest: Duration) -> Result<(), SnapshotFailure> {
+        if pending.is_filling {
+            sleep(std::mem::take(&mut rest)).await;
+            self.fill_index(pending).await?;
+        }
         match pending.stage.clone() {
             PendingStage::Publishing(progress) => self.publish_all(pending, progress, rest).await?,
             PendingStage::Comparing { replaced, log_from, .. } => {
@@ -160,6 +166,28 @@ impl TableReader {
             .change(self.name(), |table| table.end_reading(pending, self.captured.table.history.captured_from()));
         parts.beside.request_save();
         info!(source = parts.source.name, table = self.name(), "the table is read");
+        Ok(())
+    }
+
+    async fn fill_index(&self, pending: &mut PendingReading) -> Result<(), SnapshotFailure> {
+        let parts = &self.of.parts;
+        let _turn = parts.beside.reading_turns.acquire().await;
+        let key =
+            parts.kept_key(&self.captured).ok_or_else(|| SnapshotFailure::LostProgress("it has no key".into()))?;
+        let since = parts.known.get(self.name()).defined.iter().map(|it| it.since).max().unwrap_or_default();
+        let (mut filling, mut meter) = (IndexFilling::new(self.chunked(), key, since).await?, self.meter(0));
+        let mut note_chunk = |rows, took, estimated_rows| {
+            meter.rows = rows;
+            meter.note_chunk(took, estimated_rows);
+        };
+        filling.read(&mut note_chunk).await?;
+        // What is cut later is published later.
+        let mq_from = mq_ends(parts).await?;
+        let position = filling.hand_over().await?;
+        pending.is_filling = false;
+        if let PendingStage::Publishing(progress) = &mut pending.stage {
+            *progress = ChunkProgress::at(position, mq_from);
+        }
         Ok(())
     }
 

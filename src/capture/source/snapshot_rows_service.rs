@@ -13,7 +13,8 @@ use holdfast_tiers::join_index::entry::JoinEntries;
 use holdfast_tiers::join_index::run_service::{JoinRunWriter, MergedEntries};
 use tokio::task::JoinHandle;
 
-use super::joining_service::HeldRuns;
+use super::held_runs_service::HeldRuns;
+use super::kept_rows_service::KeptSnapshot;
 use super::parts_service::CaptureParts;
 use crate::blocking_error::WorkError;
 use crate::checkpoint::retraction::OPENING_SPAN;
@@ -24,6 +25,7 @@ use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
 use crate::join::output::{JoinOutput, JoinResult};
+use crate::kept;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
@@ -61,12 +63,18 @@ pub struct SnapshotRows<'a> {
     consumer: &'a mut dyn SnapshotConsumer,
     /// Each stores its last rows while the next ones are read.
     joins: BTreeMap<usize, JoinHandle<Result<BuiltIndex>>>,
+    /// The indexes that are complete.
+    held: HeldRuns,
     erased: ErasedOwners,
     last: Position,
 }
 
 fn failure(error: anyhow::Error) -> WorkError {
     WorkError::Failed(format!("rows cannot be joined with their parents: {error:#}"))
+}
+
+fn keeping_failure(error: anyhow::Error) -> WorkError {
+    WorkError::Failed(format!("rows cannot be kept: {error:#}"))
 }
 
 impl<'a> SnapshotRows<'a> {
@@ -83,18 +91,27 @@ impl<'a> SnapshotRows<'a> {
             let index = JoinIndex::new(layout.clone(), files, parts.join_limits(), Vec::new());
             joins.insert(table, tokio::spawn(async { Ok((layout, index)) }));
         }
-        let mut rows = Self { parts, tables, consumer, joins, erased: parts.erased_owners(), last: OPENING_SPAN.to };
+        let (held, erased) = (HeldRuns::default(), parts.erased_owners());
+        let mut rows = Self { parts, tables, consumer, joins, held, erased, last: OPENING_SPAN.to };
         for (table, captured) in tables.iter().enumerate() {
             let (must_count, buffer) = (rows.consumer.must_count(table), parts.buffer(captured));
-            let mut sink = TableSink { rows: &mut rows, table, buffer, fetched: 0, unreadable: None };
+            let key = parts.known.get(&captured.table.name).found_kept_key.filter(|_| rows.consumer.needs_index());
+            let kept = key.map(|key| KeptSnapshot::new(parts, captured, key, &rows.erased));
+            let kept = kept.transpose().map_err(keeping_failure)?;
+            let mut sink = TableSink { rows: &mut rows, table, buffer, kept, fetched: 0, unreadable: None };
             snapshot.read(table, &mut sink, must_count).await?;
+            if let Some(kept) = sink.kept {
+                let runs = kept.finish().await.map_err(keeping_failure)?;
+                rows.held.0.insert(kept::index_name(&captured.table.name), runs);
+            }
         }
         Ok(rows)
     }
 
     /// Gives the consumer the rows of tables that inherit. That needs the database no more.
     pub async fn join(mut self) -> Result<HeldRuns, WorkError> {
-        let (mut parents_first, mut held) = (Vec::from_iter(self.joins.keys().copied()), HeldRuns::default());
+        let (mut parents_first, mut held) =
+            (Vec::from_iter(self.joins.keys().copied()), std::mem::take(&mut self.held));
         parents_first.sort_by_key(|table| self.tables[*table].ancestors().count());
         for table in parents_first {
             let run = self.merge_join(table).await?.finish().map_err(failure)?;
@@ -188,6 +205,7 @@ struct TableSink<'a, 'b> {
     rows: &'a mut SnapshotRows<'b>,
     table: usize,
     buffer: RowBuffer,
+    kept: Option<KeptSnapshot>,
     /// Both since the last flush.
     fetched: u64,
     unreadable: Option<String>,
@@ -199,6 +217,9 @@ impl SnapshotSink for TableSink<'_, '_> {
         if let Err((column, error)) = self.buffer.push(used, cells, 1, self.rows.last) {
             self.unreadable = Some(unreadable_row(table, self.buffer.table(), cells, column, &error));
         }
+        if let Some(kept) = &mut self.kept {
+            kept.push(&self.buffer, used, cells);
+        }
         let settings = &self.rows.parts.settings;
         self.fetched >= settings.batch_rows as u64 || settings.is_full(self.buffer.size())
     }
@@ -208,7 +229,10 @@ impl SnapshotSink for TableSink<'_, '_> {
             let (table, to, fetched) = (self.table, self.rows.last, std::mem::take(&mut self.fetched));
             let rows = self.rows.add(table, self.buffer.cut()).await.map_err(failure)?;
             let unreadable = self.unreadable.take().or(self.buffer.take_filter_error());
-            self.rows.consumer.take(SnapshotPart { table, rows, to, fetched, unreadable }).await
+            let taking = self.rows.consumer.take(SnapshotPart { table, rows, to, fetched, unreadable });
+            let (stored, taken) =
+                futures::join!(OptionFuture::from(self.kept.as_mut().map(KeptSnapshot::store)), taking);
+            stored.transpose().map_err(keeping_failure).and(taken)
         })
     }
 }

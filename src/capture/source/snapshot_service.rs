@@ -1,7 +1,7 @@
 //! Begins to read tables: all of them at first, and later those whose rows changed without the log showing it.
 //!
-//! Their log is followed from a new place on, with the definitions of that place. Joined tables and the children of a cascade get their
-//! rows here, from one snapshot. All others get them afterwards, beside the log: see `pending_reading_service`.
+//! Their log is followed from a new place on, with the definitions of that place. Those that need one snapshot, as joined
+//! tables do, get their rows here. All others get them afterwards, beside the log: see `pending_reading_service`.
 //!
 //! Each time has ids of its own, and whatever earlier ones have brought is gone or compared, so that an interrupted attempt needs
 //! no repair.
@@ -34,6 +34,7 @@ use crate::checkpoint::pending::{PendingReading, PendingStage};
 use crate::checkpoint::resume::decode_alike;
 use crate::checkpoint::{Checkpoint, DefinedTable, Generations, JoinRuns, LogCheckpoint, Resume, Stage, TableReading};
 use crate::interface::{SnapshotPurpose, SourceSession};
+use crate::kept;
 use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
 
@@ -81,7 +82,18 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
                     let key_match = table.found_key_match;
                     let rules = Some(rules(captured, key_match));
                     let suspicions = table.reading.as_ref().map(|it| it.suspicions.after_reading()).unwrap_or_default();
-                    TableReading { rules, was_read: true, agreed_ms, cascade, watched, key_match, suspicions, ..unread }
+                    let kept_key = table.found_kept_key.clone();
+                    TableReading {
+                        rules,
+                        was_read: true,
+                        agreed_ms,
+                        cascade,
+                        watched,
+                        key_match,
+                        kept_key,
+                        suspicions,
+                        ..unread
+                    }
                 }
                 // Without one, the zones would say that it is known.
                 Some(_) => TableReading { undefined: table.logged(), ..table.reading.take().unwrap_or(unread) },
@@ -99,7 +111,11 @@ fn note_pending(parts: &CaptureParts, captured: &CapturedTable, began_ms: i64, s
             table.reading.take().unwrap_or_else(never_read);
         let is_compared = matches!(stage, PendingStage::Comparing { .. });
         table.reading = Some(TableReading {
-            pending: Some(PendingReading::new(rules(captured, table.found_key_match), began_ms, stage)),
+            pending: Some(PendingReading {
+                is_filling: table.found_kept_key.is_some(),
+                ..PendingReading::new(rules(captured, table.found_key_match), began_ms, stage)
+            }),
+            kept_key: table.found_kept_key.clone(),
             table_zone: Some(captured.table.zone.name().into()),
             was_read,
             captured_from,
@@ -173,7 +189,8 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     if !is_same_log || skips_log {
         meant.iter().for_each(|captured| note_unseen_log(&parts, captured));
     }
-    let had_indexes = meant.iter().filter_map(|captured| log.joins.remove(&*captured.table.name)).count() > 0;
+    let indexes = meant.iter().flat_map(|it| [it.table.name.to_string(), kept::index_name(&it.table.name)]);
+    let had_indexes = indexes.filter_map(|name| log.joins.remove(&name)).count() > 0;
     park_misfits(&parts, &mut *session, &meant).await?;
     let is_meant = |table: &DefinedTable| meant.iter().any(|captured| captured.has(&table.name, case));
     let resume = log.resume.clone().with_tables_of(&unread(&parts, &meant), is_meant);
@@ -207,7 +224,7 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
 /// An old row may have been written and purged in that part of the log. No reading shows that.
 fn note_unseen_log(parts: &CaptureParts, captured: &CapturedTable) {
     if captured.table.history.archives() {
-        parts.known.suspicions(&captured.table.name, |it| it.skipped.add_undated());
+        parts.known.suspicions(&captured.table.name, |it| it.skipped.add_of_any_time());
     }
 }
 

@@ -230,7 +230,7 @@ impl TableWatcher {
     ) -> Result<Option<String>, WorkError> {
         let counted = self.counted()?;
         let mut sides = VerifiedSides { comparison: counted.comparison(&captured.table)?, corrected: Vec::new() };
-        let is_whole = match self.parts.needs_snapshot(captured) {
+        let is_whole = match self.parts.is_linked(captured) {
             true => self.add_snapshot(captured, causes_end, &mut sides, &mut found.rows).await,
             false => self.add_chunks(captured, causes_end, &mut sides, &mut found.rows).await,
         };
@@ -380,9 +380,10 @@ impl TableWatcher {
         let mut publisher = BatchPublisher::new(parts.mq.clone(), parts.settings.clone());
         let archived = self.archiving_rule(comparison, table, corrected).await?;
         let way_to_remove = self.way_to_remove(counted, table).await?;
-        // A cascade takes back what is counted at its time, so a difference from before it may be none any more. A join's
+        // A cascade takes back what is counted at its time, so a difference from before it may be none any more. An
         // index has the same difference, and only a reading replaces it.
-        let needs_reading = parts.cascade(captured).is_some() || parts.is_joined(captured);
+        let needs_reading =
+            parts.cascade(captured).is_some() || parts.is_joined(captured) || parts.kept_key(captured).is_some();
         let (mut published, mut removed) = (Vec::new(), 0);
         for (partition, last) in partitions(parts).zip(corrected) {
             let (mut difference, mut all) = (comparison.difference(partition, &archived).await?, Vec::new());

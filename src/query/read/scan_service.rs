@@ -17,7 +17,7 @@ use holdfast_model::metric::MetricTable;
 use holdfast_model::token::IngestToken;
 use holdfast_runtime::clock::instant;
 use holdfast_runtime::locks::lock;
-use holdfast_tiers::archive::file_service::{Compute, InBackground, OffThread};
+use holdfast_tiers::archive::file_service::{Compute, InBackground, InForeground};
 use holdfast_tiers::archive::{ArchivedRows, FileError};
 use holdfast_tiers::{STATE, TierError};
 use tokio::sync::OnceCell;
@@ -225,7 +225,7 @@ impl BlockReader {
                 advance(&mut scan, fetched, room, &caller).map(|step| (scan, step))
             };
             let advanced = match asked.used_as {
-                ScanUse::Stream => OffThread.run(work).await,
+                ScanUse::Stream => InForeground.run(work).await,
                 ScanUse::Whole => InBackground.run(work).await,
             };
             let (scan, step) = advanced.map_err(Failure::File)?;

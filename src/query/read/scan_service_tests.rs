@@ -19,6 +19,7 @@ use holdfast_model::token::RowPlace;
 use holdfast_model::units::ByteSize;
 use holdfast_model::window::Calendar;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
+use holdfast_tiers::archive::file_service::OffThread;
 use holdfast_tiers::archive::{FileJob, JobRows, file_service, rows_file};
 use holdfast_tiers::cold::PartitionFiles;
 use holdfast_tiers::{OwnerReads, SinkQuery, SinkRead, TierFuture};

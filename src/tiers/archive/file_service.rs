@@ -2,6 +2,7 @@
 //!
 //! Invariant: a file that was made is whole, and in the store. No row is taken from a file that fails its checksum.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock};
 
@@ -30,13 +31,24 @@ pub trait Compute {
 /// Work on files, away from the threads that serve others.
 pub struct OffThread;
 
+/// The same for queries, which would otherwise wait behind all the files that a load writes.
+pub struct InForeground;
+
 /// The same at a lower priority, for large queries.
 pub struct InBackground;
 
 /// Two for each core, so that short work need not wait for long. The caller's own pool would start a thread for each partition that reads, and
 /// the allocator keeps megabytes for every thread.
 static THREADS: LazyLock<Runtime> = LazyLock::new(|| pool("files", 2, || ()));
+static FOREGROUND: LazyLock<Runtime> = LazyLock::new(|| pool("reads", 2, || ()));
 static BACKGROUND: LazyLock<Runtime> = LazyLock::new(|| pool("scans", 1, linux_threads::lower_priority));
+
+thread_local!(static IS_SIMULATED: Cell<bool> = const { Cell::new(false) });
+
+/// The calling thread does such work itself from now on. For the simulator, whose time would run on while another thread works.
+pub fn work_on_this_thread() {
+    IS_SIMULATED.set(true);
+}
 
 fn pool(name: &str, for_each_core: usize, on_start: fn()) -> Runtime {
     let threads = for_each_core * std::thread::available_parallelism().map_or(1, usize::from);
@@ -46,6 +58,9 @@ fn pool(name: &str, for_each_core: usize, on_start: fn()) -> Runtime {
 }
 
 async fn run_on<T: Send + 'static>(pool: &Runtime, work: impl FnOnce() -> T + Send + 'static) -> T {
+    if IS_SIMULATED.get() {
+        return work();
+    }
     match pool.spawn_blocking(work).await {
         Ok(done) => done,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
@@ -55,6 +70,12 @@ async fn run_on<T: Send + 'static>(pool: &Runtime, work: impl FnOnce() -> T + Se
 impl Compute for OffThread {
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         run_on(&THREADS, work).await
+    }
+}
+
+impl Compute for InForeground {
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        run_on(&FOREGROUND, work).await
     }
 }
 

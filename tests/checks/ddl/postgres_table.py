@@ -16,10 +16,13 @@ FILL_PARENT = "insert into parent values (0), (1), (5), (-3), (7000) on conflict
 TREE = """with recursive below(oid) as (
     select to_regclass('{table}')::oid union select inhrelid from pg_inherits join below on inhparent = oid),
 tree as (select * from pg_class join below using (oid))"""
+CAN_BE_KEPT = """relreplident = 'd' and not exists (select from tree where relname <> '{table}' and not relispartition)
+    and exists (select from pg_constraint
+                 where conrelid = to_regclass('{table}') and pg_get_constraintdef(oid) = 'PRIMARY KEY (id, shop)')"""
 # Each selects statements that give the table what the documents ask of it, and nothing if it has that.
 REPAIRS = [
     "'alter table ' || relname || ' set logged' from tree where relpersistence = 'u' and relkind = 'r'",
-    "'alter table ' || relname || ' replica identity full' from tree where relreplident <> 'f'",
+    "'alter table ' || relname || ' replica identity full' from tree where relreplident <> 'f' and not ({can_be_kept})",
     "'alter table ' || relname || ' disable row level security' from tree where relrowsecurity",
     "'grant select on {table} to holdfast' from tree where not has_table_privilege('holdfast', oid, 'select')",
     "'create publication {publication} for {published}' "
@@ -96,6 +99,7 @@ class PostgresTable:
     def create(self) -> None:
         self.history, self.age, pick = [], 0, self.random.choice
         self.names["published"] = pick([f"table {self.name}", f"tables in schema {self.schema}"] * 2 + ["all tables"])
+        self.names["can_be_kept"] = pick(["false", CAN_BE_KEPT.format(table=self.name)])
         self.session.run(f"drop schema if exists {self.schema} cascade; create schema {self.schema}")
         self.session.run(f"{statements.TYPES}; create table parent (id int primary key); {FILL_PARENT}")
         names = [name for family in FAMILIES for name in family.names[: self.random.randint(1, 3)]]

@@ -17,12 +17,15 @@ from tests.checks.postgres.captured_shop import (
 
 KEYLESS = f"create table orders ({COLUMNS}); {ROWS}"
 GENERATED = "alter table orders add gross numeric generated always as (amount * 2)"
+# The advice of a full identity is what can do harm.
+NEEDS_FULL_IDENTITY = "archived_after_days = 3650"
 VISITS = "create table visits (n int); insert into visits values (1);"
 
 
 def repaired(name: str, schema: str) -> None:
     @case(schema, f"doctor repairs {name}")
     def steps(shop: Shop) -> None:
+        shop.table_keys = NEEDS_FULL_IDENTITY
         require(not shop.doctor()[0], "doctor finds nothing")
         shop.is_repaired_by_advice()
         shop.start()
@@ -33,6 +36,7 @@ def refused(name: str, schema: str, reason: str, since: int = 15, still_works: s
 
     @case(schema, f"doctor does no harm to {name}", since)
     def steps(shop: Shop) -> None:
+        shop.table_keys = NEEDS_FULL_IDENTITY
         shop.is_refused(reason)
         shop.launch()
         shop.reports(reason)

@@ -64,7 +64,7 @@ def the_kept_log_is_a_gauge_and_an_incident_before_it_is_lost(shop: Shop) -> Non
 @case(max_slot_wal_keep_size="16MB")
 def a_stopped_source_warns_of_the_log_that_it_keeps(shop: Shop) -> None:
     shop.start()
-    shop.run("alter table orders replica identity default; delete from orders")
+    shop.run("alter table orders replica identity using index orders_pkey; delete from orders")
     shop.reports("replica identity")
     shop.write_log(megabytes=10)
     shop.holdfast.until(

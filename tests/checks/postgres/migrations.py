@@ -290,11 +290,21 @@ noticed(
 noticed("a table becomes a child", PLAIN + ALL_TABLES + THIRD, INHERIT)
 noticed("a child leaves", PLAIN + ALL_TABLES + THIRD + INHERIT, "alter table orders_3 no inherit orders")
 
-parked("the identity is default", PLAIN, f"alter table orders replica identity default; {CHANGE}", "replica identity")
+noticed("the identity stays default", PLAIN, f"alter table orders replica identity default; {CHANGE}")
+noticed(
+    "a new partition has the default identity", PARTITIONED, f"{partition(3)} {INSERT} update orders set amount = 1"
+)
+parked(
+    "the identity is an index",
+    PLAIN,
+    f"alter table orders replica identity using index orders_pkey; {CHANGE}",
+    "replica identity",
+)
 parked(
     "a new partition lacks the identity",
     PARTITIONED,
-    f"{partition(3)} {INSERT} update orders set amount = 1",
+    f"{partition(3)} alter table orders_3 replica identity using index orders_3_pkey; {INSERT}"
+    "update orders set amount = 1",
     "orders_3",
 )
 parked("a new child is not published", PLAIN, THIRD + INHERIT, "orders_3")

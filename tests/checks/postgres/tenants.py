@@ -23,9 +23,9 @@ def empty_tenant(number: int) -> str:
     return f"create schema t{number}; create table t{number}.orders ({COLUMNS}, primary key (id));"
 
 
-def tenant(number: int, orders: int = 3) -> str:
+def tenant(number: int, orders: int = 3, *, has_full_identity: bool = True) -> str:
     rows = f"insert into t{number}.orders select n, {number}, 'paid', n from generate_series(1, {orders}) n;"
-    return empty_tenant(number) + full(f"t{number}.orders") + rows
+    return empty_tenant(number) + full(f"t{number}.orders") * has_full_identity + rows
 
 
 TENANTS = ALL_TABLES + tenant(1) + tenant(2)
@@ -140,6 +140,7 @@ class TenantHistory:
     def __init__(self, shop: Shop, seed: int) -> None:
         self.shop, self.dice = shop, Random(seed)
         self.is_by_name = self.dice.random() < 0.6
+        self.has_full_identity = seed % 2 == 0
         # Trade goes on in the second tenant, which stays as it is.
         self.shops = {"t1": 1}
         self.last_number = self.last_id = 1000
@@ -151,13 +152,13 @@ class TenantHistory:
         self.last_number += 1
         number = self.last_number
         self.shops[f"t{number}"] = number
-        empty, identity = empty_tenant(number), full(f"t{number}.orders")
+        empty, identity = empty_tenant(number), full(f"t{number}.orders") * self.has_full_identity
         return self.dice.choice(
             [
                 [empty + identity + self.published(number)],
                 [empty + self.published(number), identity],
                 [empty, identity + self.published(number)],
-                [tenant(number, 40) + self.published(number)],
+                [tenant(number, 40, has_full_identity=self.has_full_identity) + self.published(number)],
             ]
         )
 
@@ -213,6 +214,8 @@ class TenantHistory:
         use_tenants(shop)
         shop.capture["batch_rows"] = self.dice.choice([16, 1000])
         shop.run(f"create publication holdfast for {'table t1.orders, t2.orders' if self.is_by_name else 'all tables'}")
+        if not self.has_full_identity:
+            shop.run("alter table t1.orders replica identity default; alter table t2.orders replica identity default")
         shop.start()
         for _ in range(events):
             if self.dice.random() < 0.25:
@@ -232,5 +235,5 @@ def random_history(seed: int) -> None:
         TenantHistory(shop, seed).run(8)
 
 
-for history in range(int(os.environ.get("HOLDFAST_HISTORIES", "1"))):
+for history in range(int(os.environ.get("HOLDFAST_HISTORIES", "2"))):
     random_history(history)

@@ -15,7 +15,18 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.checks.postgres.captured_shop import CASES, Case, Shop
 from tests.checks.sources.postgres import POSTGRES_KINDS, Postgres
 
-THEMES = ["harm", "lost_logs", "snapshots", "logins", "advice", "values", "migrations", "outages", "tenants"]
+THEMES = [
+    "harm",
+    "lost_logs",
+    "snapshots",
+    "logins",
+    "advice",
+    "values",
+    "migrations",
+    "outages",
+    "tenants",
+    "kept_rows",
+]
 
 
 def passes(case: Case, options: argparse.Namespace) -> bool:
@@ -40,7 +51,8 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=6, help="cases that run side by side")
     parser.add_argument("--patience", type=float, default=90, help="seconds that one wait may take")
     options = parser.parse_args()
-    for theme in THEMES:
+    # That one needs extensions, which few servers have.
+    for theme in THEMES + ["tools"] * any(name.startswith("tools.") for name in options.names):
         importlib.import_module(f"{__package__}.{theme}")
     if unknown := [name for name in options.names if not any(name in case.name for case in CASES)]:
         parser.error(f"no case has {unknown} in its name")

@@ -24,6 +24,7 @@ password = {{ file = "password" }}
 tables = ["shop.orders", "shop.items"]
 """
 PUBLISHED = ["table shop.orders, shop.items", "tables in schema shop", "all tables"]
+WITH_FULL_IDENTITY = [["orders", "items"], ["orders", "items"], ["items"], []]
 ADVICE = re.compile("`((?:set|alter (?:table|publication|role)|create publication|grant) [^`]*)`")
 END_SESSIONS = "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'holdfast'"
 MAKE_SLOT = f"select pg_create_logical_replication_slot('{SLOT}', 'pgoutput')"
@@ -63,7 +64,7 @@ class PostgresHistory(History[Postgres]):
             f"create publication holdfast for {dice.choice([*PUBLISHED, 'table shop.orders'])}",
             "grant usage on schema shop to holdfast",
             f"grant {dice.choice(['select on shop.orders, shop.items', 'pg_read_all_data'])} to holdfast",
-            *(f"alter table shop.{table} replica identity full" for table in ("orders", "items")),
+            *(f"alter table shop.{table} replica identity full" for table in dice.choice(WITH_FULL_IDENTITY)),
         ]:
             # `doctor` has to advise the others.
             if dice.random() < 0.85:

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it keeps what the interface promises and no more, unless a bug is planted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use holdfast::capture::chunks::key_bound::{KeyPart, chunk_order};
 use holdfast::capture::chunks::seen_changes::SeenCommits;
 use holdfast::capture::interface::*;
 use holdfast::capture::join::key_match::KeyMatch;
+use holdfast::capture::kept::layout::{KeptLayout, RowKey};
+use holdfast::capture::kept::old_rows::{ChangedTable, KeyedChange};
 use holdfast::capture::log_owner::LogOwner;
 use holdfast::capture::position::LogPlace;
 use holdfast::capture::rows::captured_table::CapturedTable;
@@ -25,7 +27,7 @@ use holdfast::runtime::clock::Clock;
 use tokio::time::sleep;
 
 use super::ReadingBug;
-use super::database::{COLUMNS, Database, ORDERS, Row, Rows, TABLES, commits_before, place};
+use super::database::{COLUMNS, Change, Database, ORDERS, Row, Rows, TABLES, commits_before, place};
 
 /// So a chunk has some dozen rows.
 const ROW_TIME: Duration = Duration::from_millis(10);
@@ -97,6 +99,11 @@ impl SourceSession for Connection {
         Box::pin(async { Ok(KeyMatch::Spelling) })
     }
 
+    fn kept_key<'a>(&'a mut self, table: &'a CapturedTable, _: FitFor) -> Work<'a, Option<RowKey>> {
+        let is_kept = index_of(table) == ORDERS && !self.database().logs_old_rows;
+        Box::pin(async move { Ok(is_kept.then(|| table.table.key.clone())) })
+    }
+
     fn check_log<'a>(&'a mut self, _: &'a Resume, _: Published<'a>) -> Work<'a, ()> {
         Box::pin(self.request())
     }
@@ -116,7 +123,7 @@ impl SourceSession for Connection {
             while purpose != SnapshotPurpose::Definitions && self.database().visible_end(self.clock.now_ms()) < end {
                 sleep(ROW_TIME).await;
             }
-            Ok(Box::new(Definitions { place: place(end), tables }) as _)
+            Ok(Box::new(Snapshot { connection: *self, place: place(end), tables }) as _)
         })
     }
 
@@ -126,16 +133,25 @@ impl SourceSession for Connection {
 
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {
         let (next, defined) = (commits_before(at.resume.place), at.resume.tables.clone());
-        Ok(Box::new(Log { connection: self.clone(), tables, defined, next, read_to: at.position, ids: Vec::new() }))
+        Ok(Box::new(Log {
+            connection: self.clone(),
+            tables,
+            defined,
+            next,
+            read_to: at.position,
+            ids: Vec::new(),
+            keyed: BTreeMap::new(),
+        }))
     }
 }
 
-struct Definitions {
+struct Snapshot {
+    connection: Connection,
     place: LogPlace,
     tables: Vec<CapturedTable>,
 }
 
-impl SourceSnapshot for Definitions {
+impl SourceSnapshot for Snapshot {
     fn place(&self) -> LogPlace {
         self.place
     }
@@ -148,8 +164,17 @@ impl SourceSnapshot for Definitions {
         Box::pin(async { Ok(Resume { place: self.place, tables, ..Resume::default() }) })
     }
 
-    fn read<'a>(&'a mut self, _: usize, _: &'a mut dyn SnapshotSink, _: bool) -> Work<'a, ()> {
-        unreachable!("no table is joined")
+    fn read<'a>(&'a mut self, table: usize, sink: &'a mut dyn SnapshotSink, _: bool) -> Work<'a, ()> {
+        Box::pin(async move {
+            let (captured, mapping) = (&self.tables[table], mapping(&self.tables[table]));
+            let rows = self.connection.database().rows_before(index_of(captured), commits_before(self.place));
+            for row in rows.into_values() {
+                if sink.push(&name_of(captured), &mapping.used, &cells(&mapping, row)) {
+                    self.connection.request().await.and(sink.flush().await)?;
+                }
+            }
+            sink.flush().await
+        })
     }
 
     fn end(self: Box<Self>) -> Work<'static, ()> {
@@ -218,20 +243,49 @@ struct Log {
     next: usize,
     read_to: Position,
     ids: Vec<(LogPlace, u32)>,
+    keyed: BTreeMap<usize, Vec<KeyedChange>>,
+}
+
+/// A shop that stays the same is left out, as if it were large.
+fn keyed(captured: &CapturedTable, key: &RowKey, change: &Change, position: Position) -> KeyedChange {
+    let (mapping, layout) = (mapping(captured), KeptLayout::new(&captured.table, key.clone()));
+    let shop = captured.table.partition_by;
+    let is_unchanged = change.before.zip(change.after).is_some_and(|(before, after)| before[1] == after[1]);
+    let new = change.after.map(|[id, shop, amount]| [id, if is_unchanged { 0 } else { shop }, amount]);
+    KeyedChange {
+        position,
+        logged_old: None,
+        old: change.before.map(|row| layout.slot(&mapping.used, &cells(&mapping, row))),
+        new: new.map(|row| layout.encode(&cells(&mapping, row))),
+        unchanged: Vec::from_iter(is_unchanged.then_some(shop)),
+        table: Arc::new(ChangedTable { name: name_of(captured), used: mapping.used, has_heirs: false }),
+    }
 }
 
 impl Log {
-    fn read_commit(&mut self, database: &Database) -> Result<(), BlockingError> {
+    fn read_commit(&mut self, database: &mut Database) -> Result<(), BlockingError> {
         let (commit, at) = (&database.log[self.next], place(self.next));
-        for FollowedTable { captured, buffer, .. } in &mut self.tables {
-            if self.defined.iter().any(|it| it.name == name_of(captured) && at.position() < it.since) {
-                continue;
+        let is_read = |captured: &CapturedTable| {
+            !self.defined.iter().any(|it| it.name == name_of(captured) && at.position() < it.since)
+        };
+        for FollowedTable { captured, reading, .. } in self.tables.iter().filter(|it| is_read(&it.captured)) {
+            let needs_old_row = |change: &Change| change.table == ORDERS && change.before.is_some();
+            let lacks_old_row =
+                !commit.has_old_rows && reading.kept_key.is_none() && commit.changes.iter().any(needs_old_row);
+            if commit.truncated == Some(index_of(captured)) || index_of(captured) == ORDERS && lacks_old_row {
+                return Err(BlockingError::read_again(vec![captured.table.name.clone()], "the log lacks its rows"));
             }
-            if commit.truncated == Some(index_of(captured)) {
-                return Err(BlockingError::read_again(vec![captured.table.name.clone()], "it was truncated"));
-            }
+        }
+        for (table, FollowedTable { captured, buffer, reading, .. }) in self.tables.iter_mut().enumerate() {
             let mapping = mapping(captured);
-            for (change, number) in commit.changes.iter().zip(0..).filter(|(it, _)| it.table == index_of(captured)) {
+            let is_own = |(change, _): &(&Change, u32)| change.table == index_of(captured) && is_read(captured);
+            for (change, number) in commit.changes.iter().zip(0..).filter(is_own) {
+                if let Some(key) = &reading.kept_key {
+                    let position = at.row_position(number * 2 + 2);
+                    self.keyed.entry(table).or_default().push(keyed(captured, key, change, position));
+                    database.keyed_changes += 1;
+                    continue;
+                }
                 for (row, weight, half) in [(change.before, -1, 1), (change.after, 1, 2)] {
                     row.inspect(|row| {
                         buffer
@@ -259,12 +313,12 @@ impl SourceLog for Log {
         Box::pin(async {
             let connection = self.connection.clone();
             connection.request().await?;
-            let database = connection.database();
+            let mut database = connection.database();
             let passes_all = connection.bug == Some(ReadingBug::InvisibleCommitsPass);
             let end = if passes_all { database.log.len() } else { database.visible_end(connection.clock.now_ms()) };
             // So it falls behind, and needs a while to catch up.
             for _ in self.next..end.min(self.next + 2) {
-                self.read_commit(&database)?;
+                self.read_commit(&mut database)?;
             }
             Ok(false)
         })
@@ -292,6 +346,7 @@ impl SourceLog for Log {
             to: self.read_to,
             is_commit: true,
             rows,
+            keyed: std::mem::take(&mut self.keyed),
             ids: std::mem::take(&mut self.ids).into(),
             ..CutChanges::default()
         }

@@ -33,6 +33,8 @@ pub struct Commit {
     /// The log shows only that.
     pub truncated: Option<usize>,
     pub visible_from_ms: i64,
+    /// If not, the log has only the ids of its old orders.
+    pub has_old_rows: bool,
 }
 
 pub struct Database {
@@ -41,6 +43,7 @@ pub struct Database {
     pub has_late_commits: bool,
     /// The columns of its primary key.
     pub key: &'static [&'static str],
+    pub logs_old_rows: bool,
     pub log: Vec<Commit>,
     /// As of the log's end.
     tables: [Rows; 2],
@@ -48,6 +51,7 @@ pub struct Database {
     pub most_rows: u64,
     pub sent_rows: u64,
     pub largest_chunk: u64,
+    pub keyed_changes: u64,
 }
 
 /// Where the commit with this number begins.
@@ -82,6 +86,8 @@ impl Database {
             most_rows: 0,
             sent_rows: 0,
             largest_chunk: 0,
+            keyed_changes: 0,
+            logs_old_rows: true,
         }
     }
 
@@ -138,7 +144,12 @@ impl Database {
             }
         }
         let delay_ms = if self.has_late_commits && self.random.percent(20) { self.random.between(1, 400) } else { 0 };
-        self.log.push(Commit { changes, truncated: None, visible_from_ms: now_ms + delay_ms });
+        self.log.push(Commit {
+            changes,
+            truncated: None,
+            visible_from_ms: now_ms + delay_ms,
+            has_old_rows: self.logs_old_rows,
+        });
         self.most_rows = self.most_rows.max(self.tables[ORDERS].len() as u64);
     }
 
@@ -149,7 +160,7 @@ impl Database {
             self.tables[table].iter().map(|(id, row)| (*id, *row)).partition(|(id, _)| id % 2 == 0);
         self.tables[table] = kept;
         let changes = gone.into_values().map(|row| Change { table, before: Some(row), after: None }).collect();
-        self.log.push(Commit { changes, truncated: Some(table), visible_from_ms: now_ms });
+        self.log.push(Commit { changes, truncated: Some(table), visible_from_ms: now_ms, has_old_rows: true });
     }
 
     /// Adds an order that no writer touches, as if it had always been there.

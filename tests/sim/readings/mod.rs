@@ -28,13 +28,15 @@ enum ReadingBug {
 #[test]
 fn i1_a_table_that_is_read_beside_its_log_equals_the_database_whatever_fails() {
     let first = from_environment("HOLDFAST_SIM_FIRST").unwrap_or(0);
-    let mut checks = 0;
+    let (mut checks, mut restored) = (0, 0);
     for seed in first..first + from_environment("HOLDFAST_SIM_READINGS").unwrap_or(30) {
         let outcome = ReadingRun::run(seed, &ReadingFault::ALL, None);
-        checks += outcome.unwrap_or_else(|violation| panic!("seed {seed}: {violation}")).exact_partitions;
+        let outcome = outcome.unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        checks += outcome.exact_partitions;
+        restored += outcome.restored_rows;
     }
-    println!("partitions without a gap that were compared: {checks}");
-    assert!(checks > 0);
+    println!("partitions without a gap that were compared: {checks}; changes of kept rows: {restored}");
+    assert!(checks > 0 && restored > 0);
 }
 
 #[test]

@@ -11,13 +11,13 @@ use actix::Actor;
 use futures::future::BoxFuture;
 use holdfast::capture::capture_service::{CaptureHandle, CaptureParts, start_with};
 use holdfast::capture::checkpoint::memory::MemoryCheckpoints;
-use holdfast::capture::compare::comparison_service::ComparingThread;
 use holdfast::capture::compare::counted_service::CountedSide;
-use holdfast::capture::position::LogPlace;
+use holdfast::capture::position::{LogPlace, without_time};
 use holdfast::capture::settings::Settings;
 use holdfast::capture::source_settings::{SourceSettings, captured_tables};
 use holdfast::model::catalog::Catalog;
 use holdfast::model::id::{PartitionId, partition_of_int};
+use holdfast::model::position::Position;
 use holdfast::model::task::NodeName;
 use holdfast::model::units::{ByteSize, Millis};
 use holdfast::model::window::Calendar;
@@ -28,9 +28,13 @@ use holdfast::rpc::counted_service::CountedTables;
 use holdfast::rpc::source_table::TableActivity;
 use holdfast::rpc::sources_service::SourceCall;
 use holdfast::runtime::clock::Clock;
+use holdfast::tiers::archive::file_service::work_on_this_thread;
 use holdfast::tiers::cold::parquet_store::ParquetStore;
+use holdfast::tiers::join_index::RunSizes;
+use holdfast::tiers::join_index::folder_service::{JOIN_FOLDER, JoinFolder};
 use holdfast::tiers::mq::Mq;
 use holdfast::tiers::mq::memory::MemoryMq;
+use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::ReadingBug;
@@ -59,10 +63,12 @@ pub enum ReadingFault {
     Failures,
     /// The owner is killed, and mq drops what is counted.
     TrimMq,
+    /// Orders get their old rows into the log, or no longer do.
+    OtherIdentity,
 }
 
 impl ReadingFault {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Kill,
         Self::Kill,
         Self::Replace,
@@ -74,6 +80,7 @@ impl ReadingFault {
         Self::Verify,
         Self::Failures,
         Self::TrimMq,
+        Self::OtherIdentity,
     ];
 }
 
@@ -81,6 +88,7 @@ impl ReadingFault {
 pub struct ReadingOutcome {
     pub exact_partitions: u64,
     pub has_key: bool,
+    pub restored_rows: u64,
     pub most_rows: u64,
     pub largest_chunk: u64,
     pub rows_of_first_reading: u64,
@@ -111,6 +119,10 @@ pub struct ReadingRun {
     checkpoints: Arc<MemoryCheckpoints>,
     /// `None`: the cluster keeps no rows.
     counted: Option<CountedSide>,
+    /// It has the copies of kept rows.
+    cold: Arc<ParquetStore>,
+    /// Each owner has a folder of its own in it, so it needs those copies.
+    disks: TempDir,
     /// The last one owns the source.
     owners: Vec<Owner>,
     epoch: u64,
@@ -135,6 +147,7 @@ fn settings() -> Settings {
 
 impl ReadingRun {
     pub fn run(seed: u64, faults: &[ReadingFault], bug: Option<ReadingBug>) -> Result<ReadingOutcome, String> {
+        work_on_this_thread();
         let runtime =
             || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         actix::System::with_tokio_rt(runtime).block_on(async { Self::new(seed, bug).steps(faults).await })
@@ -151,17 +164,17 @@ impl ReadingRun {
         let owners = Owners(counter.clone()).start().recipient();
         let (directories, peers) = (watch::channel(Arc::default()).1, Peers::new(Arc::new(NoNet), 0));
         let router = TaskRouter { me: NodeName::new("node"), directories, peers };
+        let cold = Arc::new(ParquetStore::in_memory(PARTITIONS, &catalog));
         let counted = CountedSide {
             owners: Arc::new(CountedTables {
                 local: Arc::new(move |_| Some(owners.clone())),
                 router,
                 deadline: Millis(1_000),
             }),
-            cold: Arc::new(ParquetStore::in_memory(PARTITIONS, &catalog)),
+            cold: cold.clone(),
             catalog,
             source: "db".into(),
             folder: std::env::temp_dir(),
-            thread: ComparingThread::Callers,
         };
         let (mut random, database) = (Random::new(!seed), Arc::new(Mutex::new(Database::new(seed))));
         Self {
@@ -174,6 +187,8 @@ impl ReadingRun {
             counter,
             checkpoints: Arc::default(),
             counted: random.percent(75).then_some(counted),
+            cold,
+            disks: tempfile::tempdir().unwrap(),
             random,
             owners: Vec::new(),
             epoch: 0,
@@ -195,6 +210,7 @@ impl ReadingRun {
         let source = "name = 'db'\nkind = 'mysql'\nurl = 'mysql://memory'\ntables = ['shop.orders', 'shop.rates']";
         let source: SourceSettings = toml::from_str(source).unwrap();
         self.epoch += 1;
+        let disk = self.disks.path().join(self.epoch.to_string());
         let parts = CaptureParts {
             tables: captured_tables(&source, catalog).unwrap(),
             source,
@@ -212,7 +228,7 @@ impl ReadingRun {
             known: Default::default(),
             beside: Arc::default(),
             counted: self.counted.clone(),
-            join_folder: None,
+            join_folder: Some(JoinFolder::new(&disk, JOIN_FOLDER, RunSizes::FOR_TESTS, self.cold.clone(), 1 << 16)),
         };
         self.owners.push(Owner { capture: start_with(parts, Ok(Arc::new(self.connection.clone()))), tiers });
     }
@@ -245,6 +261,7 @@ impl ReadingRun {
             ReadingFault::TruncateOrders => self.connection.database().truncate(ORDERS, now_ms),
             ReadingFault::Reread => _ = self.owner().capture.call(&SourceCall::Reread(Some("orders".into()))),
             ReadingFault::Verify => _ = self.owner().capture.call(&SourceCall::Verify(None)),
+            ReadingFault::OtherIdentity => self.connection.database().logs_old_rows ^= true,
             ReadingFault::Failures => {
                 *self.connection.failures_permille.lock().unwrap() = *self.random.pick(&[0, 5, 30])
             }
@@ -252,6 +269,8 @@ impl ReadingRun {
     }
 
     async fn steps(mut self, faults: &[ReadingFault]) -> Result<ReadingOutcome, String> {
+        let may_lack_old_rows = faults.contains(&ReadingFault::OtherIdentity);
+        self.connection.database().logs_old_rows = !may_lack_old_rows || self.random.percent(70);
         self.start_owner();
         let fault_permille = *self.random.pick(&[3, 10, 20]);
         for _ in 0..FAULT_STEPS {
@@ -272,7 +291,7 @@ impl ReadingRun {
         let database = self.connection.database();
         let (has_key, most_rows, largest_chunk) =
             (!database.key.is_empty(), database.most_rows, database.largest_chunk);
-        Ok(ReadingOutcome { has_key, most_rows, largest_chunk, ..self.outcome })
+        Ok(ReadingOutcome { has_key, restored_rows: database.keyed_changes, most_rows, largest_chunk, ..self.outcome })
     }
 
     async fn verify_unlogged_row(&mut self) -> Result<(), String> {
@@ -329,7 +348,9 @@ impl ReadingRun {
         let (counter, database) = (self.counter.lock().unwrap(), self.connection.database());
         let (index, counted) =
             (TABLES.iter().position(|name| *name == &*table).unwrap(), &counter.tables[&(partition, table.clone())]);
-        let Some(position) = counted.exact_at() else { return Ok(()) };
+        // A commit with many kept rows fills several batches. Only the last one has its watermark.
+        let is_commit = |at: &Position| without_time(*at) == LogPlace::of(*at).position();
+        let Some(position) = counted.exact_at().filter(is_commit) else { return Ok(()) };
         let rows = database.rows_before(index, commits_before(LogPlace::of(position))).into_values();
         let mut difference = counted.sums.clone();
         rows.filter(|row| partition_of_int(row[1], PARTITIONS) == partition)

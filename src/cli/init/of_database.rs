@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal};
 
+use holdfast_capture::rows::cell::ZeroDates;
 use holdfast_capture::rows::table_names::TableName;
 use holdfast_config::Loaded;
 use holdfast_model::window::Calendar;
@@ -24,6 +25,9 @@ use super::unsure::{self, GuessFlag, UnsureGuess};
 use super::{Draft, Init, collation, names, usage};
 use crate::failure::CommandFailure;
 use crate::{Outcome, output};
+
+const ZERO_DATES_NOTE: &str = "a zero date may change the query's figures, so a row with one makes answers not exact. \
+    If there are such rows, leave them out with `> '0000-00-00'` in each `where` that reads their table, and run init again";
 
 pub struct DatabaseInit<'a, D> {
     pub init: &'a Init,
@@ -134,7 +138,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let server = self.database.zone().await.ok();
         let server = server.as_ref();
         let zone = server.map_or_else(|| calendar.name().to_owned(), |server| server.setting(&calendar, now_us));
-        let TrialResult { sentence: trial, left_out, zero_dates } =
+        let TrialResult { sentence: trial, left_out } =
             report_tables::trial(&mut self.database, shape, name, &zone).await;
         let difference = server.and_then(|server| server.difference(&calendar, now_us));
         let inaccuracy = server.and_then(|server| server.inaccuracy(&calendar, now_us));
@@ -144,7 +148,7 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
         let difference = difference.filter(|_| self.init.timezone.is_none());
         let difference = difference.map(|it| format!("{it}; --timezone names the shop's zone"));
         if self.init.sql.is_some() {
-            unconfirmed.add_differences(difference.into_iter().chain(zero_dates).collect());
+            unconfirmed.add_differences(Vec::from_iter(difference));
             unconfirmed.add_warnings(left_out);
             return format!("\n{trial}\n");
         }
@@ -198,12 +202,19 @@ impl<D: SourceDatabase> DatabaseInit<'_, D> {
     ) -> Outcome {
         let (init, cluster, grants) = (self.init, self.cluster(name), self.database.grants(&tables.granted));
         let access = self.access;
+        // In a guess, a row without a time is one that was not paid yet.
+        let refuses_zero_dates = init.sql.is_some() && shape.zero_dates().captured_as == ZeroDates::Unreadable;
         let draft_of = |definitions: &ReportDefinitions<'_>, mark| {
             let entries: Vec<_> =
                 definitions.tables.iter().map(|table| (&table.read.name, table.name.as_str())).collect();
             let mut remarks = shape.remarks.notes.clone();
             let collation = collation::section(&definitions.collated_columns(), &mut remarks);
-            let sections = [collation, text::source(access, &entries, &grants), definitions.sections(mark)].concat();
+            let mut source = text::source(access, &entries, &grants);
+            if refuses_zero_dates {
+                source += &text::setting("zero_dates", "\"unreadable\"".into(), "The query may tell them from null.");
+                remarks.push(ZERO_DATES_NOTE.into());
+            }
+            let sections = [collation, source, definitions.sections(mark)].concat();
             Draft { cluster: cluster.clone(), sections, remarks, ..Draft::default() }
         };
         let check = |definitions: &ReportDefinitions<'_>| {

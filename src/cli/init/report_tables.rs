@@ -84,8 +84,6 @@ pub struct TrialResult {
     pub sentence: String,
     /// Names the sales that have no seller or no day.
     pub left_out: Option<String>,
-    /// Totals over all days may lack sales, and have no doubt.
-    pub zero_dates: Option<String>,
 }
 
 pub async fn trial(
@@ -100,34 +98,29 @@ pub async fn trial(
         Err(failure) => {
             let seconds = TRIAL_TIMEOUT.as_secs();
             let sentence = format!("The database gave no trial result (it has {seconds} s): {}", failure.message);
-            return TrialResult { sentence, left_out: None, zero_dates: None };
+            return TrialResult { sentence, left_out: None };
         }
     };
     let money = |amount: f64, currency: &str| format!("{amount:.2} {currency}").trim_end().to_owned();
     let (mut totals, mut left_out) = (Vec::new(), Vec::new());
-    let mut has_zero_dates = false;
     for row in &rows {
-        let [currency, sellers, first, last, revenue, unshown, zero_dates] = &row[..] else { continue };
-        has_zero_dates |= zero_dates != "0";
+        let [currency, sellers, first, last, revenue, unshown] = &row[..] else { continue };
         let sellers = if shape.seller.value.is_some() { format!(" of {sellers} sellers") } else { String::new() };
         let total = |revenue| format!("a revenue of {}{sellers}, from {first} to {last}", money(revenue, currency));
         totals.extend(revenue.parse().ok().map(total));
         left_out.extend(unshown.parse().ok().filter(|amount| *amount != 0.0).map(|amount| money(amount, currency)));
     }
     let totals = if totals.is_empty() { "no revenue now".into() } else { totals.join("; ") };
+    let of_zero_dates =
+        if shape.report.server == SourceKind::Postgres { "" } else { ", or for a time with `> '0000-00-00'`" };
     TrialResult {
         sentence: format!("In the database it gives {totals}."),
-        left_out: (!left_out.is_empty() && !has_zero_dates).then(|| {
+        left_out: (!left_out.is_empty()).then(|| {
             format!(
                 "the query also gives {} without a seller or a day, which no dashboard shows. Give those sales one with \
-                 coalesce, or leave them out with `is not null`",
+                 coalesce, or leave them out with `is not null`{of_zero_dates}",
                 left_out.join(" and ")
             )
-        }),
-        zero_dates: has_zero_dates.then(|| {
-            "the query gives sales without a day, which may have zero dates. Those are null here, so holdfast may drop them; leave \
-             them out with `> '0000-00-00'`"
-                .to_owned()
         }),
     }
 }

@@ -229,7 +229,7 @@ def check_warnings(shop: Marketplace, binary: str, file: Path) -> None:
         check(condition, warning)
     if not shop.is_postgres:
         shop.database.sql("insert ignore into payouts values (1, '0000-00-00', 999)")
-        check("paid_on is not null", "which may have zero dates")
+        check("paid_on is not null", "for a time with `> '0000-00-00'`")
         check("paid_on > '0000-00-00'", None)
         shop.database.sql("delete from payouts where amount = 999")
 
@@ -285,6 +285,28 @@ def check_lost_time(shop: Marketplace, binary: str, file: Path) -> None:
         holdfast.wait("a doubt about the total of all days", trouble)
 
 
+def check_late_zero_date(shop: Marketplace, binary: str, file: Path) -> None:
+    """The database keeps such a sale, and the view cannot."""
+    shop.database.sql("create table fees (id int primary key, seller_id int not null, paid_at datetime, amount int)")
+    shop.database.sql("insert into fees values (1, 1, '2026-11-02', 10), (2, 1, null, 5)")
+    file.write_text("select seller_id, date(paid_at), sum(amount) from fees where paid_at is not null group by 1, 2")
+    with shop.running(binary, "--sql", file) as (holdfast, _):
+
+        def await_total(*, is_exact: bool) -> None:
+            def trouble() -> str | None:
+                total = holdfast.run("query", "--require", "exact", "select sum(total_value) from sales_day")
+                return None if (total.returncode == 0) == is_exact else total.stdout + total.stderr
+
+            holdfast.wait(f"a total that is exact: {is_exact}", trouble)
+
+        await_total(is_exact=True)
+        shop.database.sql("insert ignore into fees values (3, 1, '0000-00-00', 200)")
+        await_total(is_exact=False)
+        shop.database.sql("update fees set paid_at = '2026-11-03' where id = 3")
+        await_total(is_exact=True)
+        prove(holdfast, file, 0)
+
+
 def check_zone(shop: Marketplace, binary: str, file: Path) -> None:
     """Another zone of the database's sessions is told in every season."""
     if shop.is_postgres:
@@ -337,6 +359,8 @@ def main() -> None:
             check_warnings(shop, options.binary, file)
             check_doubts(shop, options.binary, file)
             check_lost_time(shop, options.binary, file)
+            if not is_postgres:
+                check_late_zero_date(shop, options.binary, file)
             check_zone(shop, options.binary, file)
     print("all reports equal the database")
 

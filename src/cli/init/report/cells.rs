@@ -70,8 +70,7 @@ impl ReportShape<'_> {
         format!("with holdfast_report ({}) as ({}\n)", names.join(", "), self.report.written)
     }
 
-    /// One row for each currency: that, the number of sellers, the first and last day, the revenue, what no dashboard shows, and
-    /// how many of the query's rows may have a zero date.
+    /// One row for each currency: that, the number of sellers, the first and last day, the revenue, and what no dashboard shows.
     pub fn trial_query(&self) -> String {
         let has_day = match self.report.server {
             SourceKind::Postgres => format!("c{} is not null", self.time.value),
@@ -86,10 +85,7 @@ impl ReportShape<'_> {
         let sellers = self.seller.value.map_or("1".into(), |at| format!("count(distinct {})", shown(format!("c{at}"))));
         let groups = clause("group by", &Vec::from_iter(self.currency.value.map(|_| "1 order by 1".to_owned())), "");
         let unshown = format!("sum(case when not ({is_shown}) then {amount} end)");
-        // Some servers give null for the day of a zero date.
-        let counted = if self.may_drop_zero_dates() { "1".to_owned() } else { format!("c{}", self.time.value) };
-        let zero_dates = format!("count(case when not ({has_day}) then {counted} end)");
-        let sums = format!("sum({}), {unshown}, {zero_dates}", shown(amount.clone()));
+        let sums = format!("sum({}), {unshown}", shown(amount.clone()));
         let selected = format!("{currency}, {sellers}, min({day}), max({day}), {sums}");
         format!("{} select {selected} from holdfast_report{groups} limit 10", self.as_with_query())
     }

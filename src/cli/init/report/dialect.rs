@@ -24,7 +24,7 @@ use super::syntax::{
     as_call, as_column, as_text, bare, binary, call, cast, in_lines, join_constraint, number, selected_value, selects,
     text,
 };
-use super::{OwnNames, Report, json, padding, times, unchecked};
+use super::{OwnNames, Report, json, padding, times, unchecked, zero_dates};
 use crate::init::survey::SourceType;
 
 /// Of a `numeric` that declares none. A product of two can still be stored.
@@ -145,7 +145,7 @@ impl Rewriter<'_> {
         self.remarks.clocks.visit(expr, self.scope);
         if self.server != SourceKind::Postgres {
             times::nanoseconds_refusal(expr, self.scope).map_or(Ok(()), Err)?;
-            times::zero_date_to_null(expr, self.scope)?;
+            zero_dates::compare_as_null(expr, self.scope)?;
             let refusal =
                 times::digits_refusal(expr, self.scope).or_else(|| times::zone_refusal(expr, self.scope, self.server));
             return refusal.map_or(Ok(()), Err);

@@ -29,6 +29,7 @@ mod syntax;
 mod tests;
 mod times;
 mod unchecked;
+mod zero_dates;
 
 use std::ops::ControlFlow;
 

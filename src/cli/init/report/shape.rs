@@ -15,7 +15,8 @@ use super::quotients::rounds_total_to_cents;
 use super::remarks::ReportRemarks;
 use super::shifts::TimeShifts;
 use super::syntax::{any_part, as_call, as_column, as_text, as_value, bare, first_select, selects};
-use super::{ReadTable, Report, dialect, times};
+use super::zero_dates::ZeroDateRisk;
+use super::{ReadTable, Report, dialect};
 use crate::ingest_file::listed;
 use crate::init::meaning;
 use crate::init::names::{plain_name, unique};
@@ -307,7 +308,7 @@ impl<'a> ReportShape<'a> {
         shape.name_columns();
         let notes = [shape.ignored_currency(), shape.left_out()];
         shape.remarks.notes.extend(notes.into_iter().flatten());
-        let differences = [shape.uncollated_count(), shape.zero_dates()];
+        let differences = [shape.uncollated_count(), shape.zero_dates().difference];
         shape.remarks.differences.extend(differences.into_iter().flatten());
         Ok(shape)
     }
@@ -323,16 +324,9 @@ impl<'a> ReportShape<'a> {
         ))
     }
 
-    /// A sale whose own time is a zero date has no day in the database either.
-    fn zero_dates(&self) -> Option<String> {
+    pub fn zero_dates(&self) -> ZeroDateRisk {
         let time = &self.columns[self.time.value].expr;
-        times::zero_date_remark(self.report, &self.scope, within_day(time).unwrap_or(time))
-    }
-
-    /// A zero date passes `is not null` in the database, and is null here. So the view lacks such a sale, and cannot say so.
-    pub(super) fn may_drop_zero_dates(&self) -> bool {
-        let time = &self.columns[self.time.value].expr;
-        self.report.server != SourceKind::Postgres && times::tests_day(self.report, &self.scope, time)
+        ZeroDateRisk::of(self.report, &self.scope, within_day(time).unwrap_or(time))
     }
 
     fn ignored_currency(&self) -> Option<String> {

@@ -74,6 +74,7 @@ fn defined_in(zone: &str, server: SourceKind, sql: &str) -> String {
         let roundings = shape.remarks.roundings.iter().map(|it| format!("unsure: {it} (last digits)\n"));
         let differences: String = differences.iter().map(|it| format!("unsure: {it}\n")).chain(roundings).collect();
         let sections = ReportDefinitions::new(&shape, check)?.sections(None);
+        let differences = differences + &format!("zeros: {:?}\n", shape.zero_dates().captured_as);
         Ok::<_, String>(format!("{sections}{differences}{}", shape.remarks.notes.join("\n")))
     };
     define().unwrap_or_else(|error| format!("error: {error}"))
@@ -381,17 +382,76 @@ fn what_mysql_takes_for_a_number_or_for_bytes_is_refused_with_the_way_out() {
 }
 
 #[test]
+fn zero_dates_are_unreadable_if_the_database_may_keep_a_sale_that_has_one() {
+    let are_unreadable = |condition: &str| {
+        let text = defined_for(SourceKind::Mysql, &sales_where(condition));
+        assert!(text.contains("zeros: "), "{text}");
+        text.contains("zeros: Unreadable")
+    };
+    for condition in [
+        "paid_at is not null",
+        "paid_at < '2027-01-01'",
+        "paid_at not between '2026-01-01' and '2026-02-01'",
+        "year(paid_at) <> 2025",
+        "paid_at >= '2026-01-01' or paid_at < '2025-01-01'",
+        "(paid_at >= '2026-01-01' or id = 1) and paid_at < '2027-01-01'",
+    ] {
+        assert!(are_unreadable(condition), "{condition}");
+    }
+    for condition in [
+        "id > 0",
+        "paid_at > '0000-00-00'",
+        "year(paid_at) = 2026",
+        "paid_at is not null and id > 0 and paid_at <> '0000-00-00 00:00:00'",
+        "date(paid_at) between '2026-01-01' and '2026-02-01'",
+        "paid_at < '2027-01-01' and (paid_at >= date '2026-01-01')",
+    ] {
+        assert!(!are_unreadable(condition), "{condition}");
+    }
+    let warned = defined_for(SourceKind::Mysql, &sales_where("paid_at is not null and seen_at is null"));
+    assert!(warned.contains("'paid_at'") && warned.contains("'seen_at'") && warned.contains("zeros: Null"), "{warned}");
+}
+
+#[test]
+fn zero_dates_matter_by_whichever_way_a_time_is_tested_unless_each_reading_of_its_table_leaves_them_out() {
+    let risk = |from: &str| {
+        let text =
+            defined_for(SourceKind::Mysql, &format!("select seller_id, date(paid_at) as day, sum(total) from {from}"));
+        assert!(text.contains("zeros: "), "{text}");
+        text.contains("zeros: Unreadable") || text.contains("a zero date from null")
+    };
+    let earlier = "select seller_id, total, paid_at, lag(paid_at) over (partition by seller_id order by id) as earlier from orders";
+    let (guard, all) = ("paid_at > '0000-00-00'", "select seller_id, total, paid_at from orders");
+    for (from, matters) in [
+        (format!("({earlier}) t where earlier is null and {guard} group by 1, 2"), true),
+        (format!("({earlier} where {guard}) t where earlier is null group by 1, 2"), false),
+        ("orders group by 1, 2 having day is not null".into(), true),
+        ("(select *, date(paid_at) as own from orders) t where own < '2027-01-01' group by 1, 2".into(), true),
+        ("orders join (select seller_id, paid_at from orders) b using (seller_id, paid_at) group by 1, 2".into(), true),
+        (format!("({all} where {guard} union all {all}) t group by 1, 2"), true),
+        (format!("({all} where {guard} union all {all} where {guard}) t group by 1, 2"), false),
+    ] {
+        assert_eq!(risk(&from), matters, "{from}");
+    }
+}
+
+#[test]
 fn a_zero_date_of_mysql_is_null_and_a_test_that_may_meet_one_is_named() {
     let of = |condition: &str| defined_for(SourceKind::Mysql, &sales_where(condition));
     let text = of("seen_at <> '0000-00-00 00:00:00'");
-    assert!(text.contains("seen_at IS NOT NULL") && text.contains("from null in 'seen_at'."), "{text}");
-    for condition in ["seen_at is null", "year(seen_at) = 0", "seen_at > 0", "nullif(seen_at, '0000-00-00') > paid_at"]
+    assert!(text.contains("seen_at IS NOT NULL") && !text.contains("from null in"), "{text}");
+    for condition in
+        ["seen_at is null", "year(seen_at) = 0", "not seen_at > 0", "nullif(seen_at, '0000-00-00') > paid_at"]
     {
-        assert!(of(condition).contains("from null in 'seen_at'."), "{condition}: {}", of(condition));
+        assert!(of(condition).contains(" 'seen_at'. Where that matters"), "{condition}: {}", of(condition));
     }
     for condition in ["paid_at is null or paid_at > '2026-01-01'", "date(paid_at) is null", "not paid_at is not null"] {
         assert!(of(condition).contains("from null in 'paid_at'."), "{condition}: {}", of(condition));
     }
+    for condition in ["date(note) is not null", "year(cents) < 2027", "note + interval 1 day > '2026-01-01'"] {
+        assert!(of(condition).contains("by its own rules") || of(condition).starts_with("error"), "{}", of(condition));
+    }
+    assert!(!of("year(date(paid_at) + interval 1 day) > 2000").contains("by its own rules"));
     assert!(!of("paid_at is not null").contains("zero date"));
     assert!(of("seen_at in ('0000-00-00')").contains("only by =, <> or >"));
     assert!(!of("refunded is null and paid_at >= '2026-01-01'").contains("zero date"));

@@ -2,21 +2,17 @@
 //!
 //! Invariant: holdfast has only instants, so its `at time zone` gets only times that are known to have a zone.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use chrono::NaiveDate;
 use holdfast_capture::source_settings::SourceKind;
 use sqlparser::ast::{
-    BinaryOperator, DataType, DateTimeField, Expr, TypedString, UnaryOperator, Value, ValueWithSpan, visit_expressions,
-    visit_expressions_mut,
+    BinaryOperator, DataType, DateTimeField, Expr, TypedString, Value, ValueWithSpan, visit_expressions_mut,
 };
 
-use super::Report;
-use super::kinds::{FoundColumn, ReportScope, ValueKind};
+use super::kinds::{ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
-use super::syntax::{any_part, as_number, as_text, as_value, bare, call, is_constant};
-use crate::ingest_file::listed;
+use super::syntax::{as_text, as_value, bare, call, is_constant};
 use crate::init::survey::SourceType;
 
 const DATE_LENGTH: usize = "2026-01-01".len();
@@ -44,23 +40,6 @@ pub fn convert_zones(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), Str
         )),
         None => Err(format!("in {expr}, cast {timestamp} to timestamptz or to timestamp, so that its type is known")),
     }
-}
-
-/// Has the query a condition on a column that `day` is made of?
-pub fn tests_day(report: &Report, scope: &ReportScope<'_>, day: &Expr) -> bool {
-    let is_own = |found: &FoundColumn<'_>| {
-        any_part(day, |part| scope.columns(part).iter().any(|own| std::ptr::eq(own.column, found.column)))
-    };
-    let tested = visit_expressions(&report.query, |expr| {
-        let operands = match expr {
-            Expr::IsNull(value) | Expr::IsNotNull(value) => vec![&**value],
-            _ => compared(expr),
-        };
-        let is_tested =
-            operands.into_iter().any(|operand| any_part(operand, |part| scope.columns(part).iter().any(is_own)));
-        if is_tested { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    tested.is_break()
 }
 
 /// PostgreSQL takes '+08:00' for eight hours behind UTC, and 'CET' for an offset without summer time.
@@ -175,65 +154,5 @@ pub fn digits_refusal(expr: &Expr, scope: &ReportScope<'_>) -> Option<String> {
     let kinds = [scope.kind(left)?, scope.kind(right)?];
     kinds.into_iter().any(ValueKind::is_time).then(|| {
         format!("{expr} computes with the digits of a time. Use `+ interval 1 day`, datediff or timestampdiff")
-    })
-}
-
-fn is_zero_date(expr: &Expr) -> bool {
-    as_text(expr).is_some_and(|text| text.starts_with("0000-00-00") && !text.contains(|it| ('1'..='9').contains(&it)))
-}
-
-/// MySQL's zero date is captured as null, so a comparison with it becomes a test for that. An error says why it is refused.
-pub fn zero_date_to_null(expr: &mut Expr, scope: &ReportScope<'_>) -> Result<(), String> {
-    let [time, constant] = compared(expr)[..] else { return Ok(()) };
-    let is_zero = is_zero_date(constant) || as_number(constant) == Some("0");
-    if !is_zero || !scope.kind(time).is_some_and(ValueKind::is_time) {
-        return Ok(());
-    }
-    let test = match &*expr {
-        Expr::BinaryOp { op: BinaryOperator::Eq, .. } => Expr::IsNull(time.clone().into()),
-        Expr::BinaryOp { op: BinaryOperator::NotEq | BinaryOperator::Gt, .. } => Expr::IsNotNull(time.clone().into()),
-        _ if !arguments_of(expr, &["nullif"]).is_empty() => time.clone(),
-        _ => return Err(format!("a zero date is null here, so compare {time} with it only by =, <> or >")),
-    };
-    *expr = Expr::Nested(test.into());
-    Ok(())
-}
-
-/// The operands whose null may make this true, or give it a value.
-fn null_takers(expr: &Expr) -> Vec<&Expr> {
-    match expr {
-        Expr::IsNull(value) | Expr::UnaryOp { op: UnaryOperator::Not, expr: value } => vec![value],
-        Expr::IsFalse(value) | Expr::IsNotTrue(value) | Expr::IsNotFalse(value) | Expr::IsUnknown(value) => vec![value],
-        Expr::BinaryOp { left, op: BinaryOperator::Spaceship, right } => vec![left, right],
-        Expr::BinaryOp { left, op: BinaryOperator::Eq, right }
-            if is_zero_date(right) || as_number(right) == Some("0") =>
-        {
-            vec![left]
-        }
-        _ => arguments_of(expr, &["coalesce", "ifnull", "isnull"]),
-    }
-}
-
-/// Of MySQL. Names the report's columns of times; that of `day` only if the query looks for its nulls.
-pub fn zero_date_remark(report: &Report, scope: &ReportScope<'_>, day: &Expr) -> Option<String> {
-    let own = scope.column(day);
-    let is_day = |found: &FoundColumn<'_>| own.is_some_and(|own| std::ptr::eq(own.column, found.column));
-    let has_day = |operand: &Expr| any_part(operand, |part| scope.columns(part).iter().any(is_day));
-    let mut names = BTreeSet::new();
-    let _ = visit_expressions(&report.query, |expr| {
-        if null_takers(expr).into_iter().any(has_day) {
-            names.extend(own.map(|own| own.column.name.clone()));
-        }
-        if scope.kind(expr).is_some_and(ValueKind::is_time) {
-            names.extend(scope.columns(expr).iter().filter(|it| !is_day(it)).map(|it| it.column.name.clone()));
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    let names = Vec::from_iter(names);
-    (report.server != SourceKind::Postgres && !names.is_empty()).then(|| {
-        format!(
-            "holdfast cannot tell a zero date from null in {}. Where that matters, `holdfast prove` shows a difference",
-            listed(&names)
-        )
     })
 }

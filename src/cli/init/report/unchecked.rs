@@ -12,7 +12,7 @@ use super::Report;
 use super::kinds::{ReportScope, ValueKind};
 use super::operands::{arguments_of, chosen_from, compared};
 use super::shape::within_day;
-use super::syntax::{any_part, as_call, as_text, is_constant};
+use super::syntax::{any_part, as_call, as_text, is_constant, is_interval};
 use crate::init::survey::SourceType;
 
 /// These give what the database gives, or another module translates, refuses or names the difference.
@@ -47,7 +47,7 @@ impl UncheckedParts<'_> {
         use Expr::*;
         match expr {
             _ if self.may_round_a_double(expr) || self.makes_a_text(expr) => Some(expr.to_string()),
-            _ if self.may_compare_few_digits(expr) => Some(expr.to_string()),
+            _ if self.may_compare_few_digits(expr) || self.makes_a_time(expr) => Some(expr.to_string()),
             Function(_) if within_day(expr).is_some() => None,
             Function(function) => {
                 let name = as_call(expr).map_or_else(|| function.name.to_string().to_lowercase(), |call| call.name);
@@ -128,6 +128,31 @@ impl UncheckedParts<'_> {
         self.server != SourceKind::Postgres
             && kinds.contains(&ValueKind::Text)
             && kinds.iter().any(|kind| *kind != ValueKind::Text)
+    }
+
+    /// MySQL reads a text or a number as a time, and may get a zero date or a partial one.
+    fn makes_a_time(&self, expr: &Expr) -> bool {
+        let of_one = [
+            "date",
+            "date_format",
+            "date_add",
+            "date_sub",
+            "year",
+            "quarter",
+            "month",
+            "day",
+            "dayofmonth",
+            "hour",
+            "minute",
+        ];
+        let times = match expr {
+            Expr::Extract { expr, .. } => vec![&**expr],
+            Expr::BinaryOp { left, right, .. } if is_interval(right) => vec![&**left],
+            Expr::BinaryOp { left, right, .. } if is_interval(left) => vec![&**right],
+            _ => arguments_of(expr, &of_one).into_iter().take(1).chain(arguments_of(expr, &["datediff"])).collect(),
+        };
+        let is_converted = |time: &Expr| !is_constant(time) && !self.scope.kind(time).is_some_and(ValueKind::is_time);
+        self.server != SourceKind::Postgres && times.into_iter().any(is_converted)
     }
 
     /// MySQL converts a text that meets a number or a time.

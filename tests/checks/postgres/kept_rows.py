@@ -79,7 +79,7 @@ def a_large_value_that_an_update_leaves_out_stays(shop: Shop) -> None:
 
 @case(f"{DEFAULT} insert into orders select n, 1 + n % 3, {LARGE_TEXT}, n from generate_series(1000, 1200) n")
 def the_index_is_filled_in_chunks_while_rows_change_and_move(shop: Shop) -> None:
-    shop.capture["batch_rows"] = 16
+    shop.capture["batch_rows"], shop.witness.splits_transactions = 16, True
     barrier = shop.barrier()
     with barrier.holding(after=rb"set local enable_sort"):
         shop.launch()

@@ -68,6 +68,7 @@ class ToolHistory:
     def run(self, events: int) -> None:
         shop = self.shop
         shop.capture["batch_rows"] = self.dice.choice([16, 1000])
+        shop.witness.splits_transactions = shop.capture["batch_rows"] == 16
         self.give_identity()
         shop.start()
         for _ in range(events):

@@ -37,6 +37,8 @@ class Witness:
         self.states: list[State] = []
         self.answers: list[tuple[str, Json, float]] = []
         self.forgiven_until = -1.0
+        # A transaction that is larger than a batch is counted in parts, so a sum may lie between two states.
+        self.splits_transactions = False
 
     def note_answer(self, query: str, answer: Json) -> None:
         if answer["quality"]["exact"]:
@@ -52,7 +54,9 @@ class Witness:
             allowed = [state.by_query[query] for state in self.states[first:] if state.earliest < received]
             got = grouped(rows_of(answer))
             for key in {*got, *allowed[0]}:
-                if got[key] not in (right := [groups[key] for groups in allowed]):
+                right = [groups[key] for groups in allowed]
+                may_be_between = self.splits_transactions and "sum(" in query and any(it != right[0] for it in right)
+                if got[key] not in right and not may_be_between:
                     raise FailureError(
                         f"a wrong exact answer to '{query}': {got[key]} for {right}; {answer['quality']}"
                     )

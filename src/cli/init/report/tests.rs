@@ -448,9 +448,20 @@ fn a_zero_date_of_mysql_is_null_and_a_test_that_may_meet_one_is_named() {
     for condition in ["paid_at is null or paid_at > '2026-01-01'", "date(paid_at) is null", "not paid_at is not null"] {
         assert!(of(condition).contains("from null in 'paid_at'."), "{condition}: {}", of(condition));
     }
-    for condition in ["date(note) is not null", "year(cents) < 2027", "note + interval 1 day > '2026-01-01'"] {
+    for condition in [
+        "date(note) is not null",
+        "year(cents) < 2027",
+        "note + interval 1 day > '2026-01-01'",
+        "note < '2027-01-01' + interval 1 day",
+        "note < date_add('2027-01-01', interval 1 day)",
+        "case note when paid_at then 0 else 1 end = 1",
+    ] {
         assert!(of(condition).contains("by its own rules") || of(condition).starts_with("error"), "{}", of(condition));
     }
+    let union = "select seller_id, paid_at, total from (select seller_id, paid_at, total, note as due from orders \
+        union all select seller_id, paid_at, total, paid_at from orders) t where due is not null";
+    let text = defined_for(SourceKind::Mysql, union);
+    assert!(text.contains("unusual values: due"), "{text}");
     assert!(!of("year(date(paid_at) + interval 1 day) > 2000").contains("by its own rules"));
     assert!(!of("paid_at is not null").contains("zero date"));
     assert!(of("seen_at in ('0000-00-00')").contains("only by =, <> or >"));

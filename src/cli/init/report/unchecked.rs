@@ -122,9 +122,10 @@ impl UncheckedParts<'_> {
         matches!(to, DataType::Datetime(digits) if *digits != Some(6)) && any_part(value, is_fractional)
     }
 
-    /// MySQL's choice between a text and another value is a text, and is compared as one.
+    /// MySQL's choice between a text and another value is a text, and is compared as one. So is their union.
     fn makes_a_text(&self, expr: &Expr) -> bool {
-        let kinds = Vec::from_iter(chosen_from(expr).into_iter().filter_map(|value| self.scope.kind(value)));
+        let values = chosen_from(expr).into_iter().chain(self.scope.aliased(expr, 1));
+        let kinds = Vec::from_iter(values.filter_map(|value| self.scope.kind(value)));
         self.server != SourceKind::Postgres
             && kinds.contains(&ValueKind::Text)
             && kinds.iter().any(|kind| *kind != ValueKind::Text)
@@ -152,7 +153,12 @@ impl UncheckedParts<'_> {
             _ => arguments_of(expr, &of_one).into_iter().take(1).chain(arguments_of(expr, &["datediff"])).collect(),
         };
         let is_converted = |time: &Expr| !is_constant(time) && !self.scope.kind(time).is_some_and(ValueKind::is_time);
-        self.server != SourceKind::Postgres && times.into_iter().any(is_converted)
+        let is_text = |operand: &&Expr| !is_constant(operand) && self.scope.kind(operand) == Some(ValueKind::Text);
+        let is_time = |operand: &&Expr| {
+            any_part(operand, is_interval) || self.scope.kind(operand).is_some_and(ValueKind::is_time)
+        };
+        let meets_a_time = compared(expr).iter().any(is_text) && compared(expr).iter().any(is_time);
+        self.server != SourceKind::Postgres && (meets_a_time || times.into_iter().any(is_converted))
     }
 
     /// MySQL converts a text that meets a number or a time.

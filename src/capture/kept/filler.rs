@@ -4,12 +4,18 @@
 
 use anyhow::{Result, ensure};
 use holdfast_tiers::join_index::entry::{EntryList, JoinEntries};
+use thiserror::Error;
 
 use super::changing_rows::ChangingRows;
 use super::layout::{KeptLayout, owner_of};
 use super::old_rows::KeyedChange;
 use crate::join::erased_owners::ErasedOwners;
 use crate::rows::row_buffer::RowBuffer;
+
+/// The chunks may have passed its new key, and the log lacks its large value.
+#[derive(Debug, Error)]
+#[error("a row with a large value has got another key before it was read")]
+pub struct UnreadRowMoved;
 
 pub struct RowFiller<'a, I> {
     layout: &'a KeptLayout,
@@ -36,7 +42,7 @@ impl<'a, I: JoinEntries> RowFiller<'a, I> {
             }
             if old.is_none() && !change.unchanged.is_empty() {
                 let stays = change.old == Some(self.layout.slot(used, &new));
-                ensure!(stays, "a row with a large value has got another key before it was read");
+                ensure!(stays, UnreadRowMoved);
                 continue;
             }
             entry.clear();

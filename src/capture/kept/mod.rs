@@ -10,7 +10,7 @@
 //! row came from. In any doubt the table is read again.
 
 mod changing_rows;
-mod filler;
+pub mod filler;
 pub mod index_service;
 pub mod layout;
 pub mod old_rows;

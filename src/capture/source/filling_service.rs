@@ -23,6 +23,7 @@ use crate::chunks::key_bound::KeyBound;
 use crate::chunks::pace::{ChunkPace, MeasuredChunk};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
+use crate::kept::filler::UnreadRowMoved;
 use crate::kept::index_service::KeptIndex;
 use crate::kept::layout::{KeptLayout, RowKey, owner_of};
 use crate::position::without_time;
@@ -159,7 +160,7 @@ impl<'a> IndexFilling<'a> {
         }
         let Some(limit) = self.pace.rows().filter(|_| !order.is_empty()) else {
             // During one long chunk, all changes would have to wait in memory.
-            parts.known.change(&captured.table.name, |table| table.has_undivided_key = true);
+            self.give_up();
             return Err(SnapshotFailure::LostProgress("its primary key does not divide it into chunks".into()));
         };
         let (range, begun) = (ChunkRange { from: self.next.clone(), limit: Some(limit), order }, timer_instant());
@@ -214,8 +215,17 @@ impl<'a> IndexFilling<'a> {
             index.erase(&erased)?;
             index.fill(&before, &rows, &after).map(|()| index)
         };
-        (self.index, self.applied_to) = (Some(OffThread.run(fill).await.map_err(failure)?), to);
+        let filled = OffThread.run(fill).await;
+        if filled.as_ref().is_err_and(|error| error.is::<UnreadRowMoved>()) {
+            // The application would do the same to the next attempt.
+            self.give_up();
+        }
+        (self.index, self.applied_to) = (Some(filled.map_err(failure)?), to);
         Ok(())
+    }
+
+    fn give_up(&self) {
+        self.table.parts.known.change(&self.table.captured.table.name, |table| table.cannot_be_filled = true);
     }
 
     /// Goes on applying changes until then.

@@ -59,8 +59,8 @@ pub struct KnownTable {
     pub watched_since_ms: Option<i64>,
     /// Its counted rows could not be had, so its next reading begins from scratch.
     pub lacks_counted_rows: bool,
-    /// Its key does not divide it into chunks, so kept rows need one snapshot.
-    pub has_undivided_key: bool,
+    /// Chunks cannot give the index of its kept rows, so that needs one snapshot.
+    pub cannot_be_filled: bool,
     /// Of the reading beside the log, and why its last attempt has failed.
     pub progress: Option<ReadingProgress>,
     pub reading_failure: Option<String>,

@@ -109,7 +109,7 @@ impl CaptureParts {
     /// Its changes cannot be completed from a part of its rows, so all are read before the log is followed.
     pub fn needs_snapshot(&self, captured: &CapturedTable) -> bool {
         let known = self.known.get(&captured.table.name);
-        self.is_linked(captured) || known.found_kept_key.is_some() && known.has_undivided_key
+        self.is_linked(captured) || known.found_kept_key.is_some() && known.cannot_be_filled
     }
 
     /// The key by which its rows are kept now.

@@ -135,10 +135,13 @@ impl TableReader {
         self.of.parts.known.change(self.name(), |table| table.reading_failure = Some(reason));
     }
 
-    /// Is retrying of no use? A new reading parks a table that cannot be read, and begins from scratch if its counted rows are unavailable.
+    /// Is retrying of no use? A new reading parks a table that cannot be read, begins from scratch if its counted rows are unavailable,
+    /// and takes one snapshot if chunks cannot fill its index.
     async fn needs_new_reading(&self, error: &WorkError) -> bool {
         let ReadingSource { parts, source, .. } = &self.of;
-        parts.known.get(self.name()).lacks_counted_rows
+        let known = parts.known.get(self.name());
+        known.lacks_counted_rows
+            || known.cannot_be_filled && known.pending().is_some_and(|it| it.is_filling)
             || matches!(error, WorkError::Blocked(_)) && cannot_be_read(parts, &**source, &self.captured).await
     }
 

@@ -23,6 +23,8 @@ from tests.checks.sources.shop import rows_of
 DEFAULT = TABLE + PUBLISH
 MARKED = DEFAULT + "update orders set status = 'only of the first shop' where shop = 1"
 LARGE_TEXT = "(select string_agg(md5(n::text), '') from generate_series(1, 400) n)"
+WITH_LARGE_TEXTS = f"""{DEFAULT}
+    insert into orders select n, 1 + n % 3, {LARGE_TEXT}, n from generate_series(1000, 1200) n"""
 ITEMS = """create table items (id int primary key, order_id int, shop int, price int);
     insert into items values (1, 1, 1, 5), (2, 1, 1, 6), (3, 3, 2, 7); alter publication holdfast add table items;"""
 ITEMS_TABLE = """[[table]]
@@ -77,7 +79,19 @@ def a_large_value_that_an_update_leaves_out_stays(shop: Shop) -> None:
         change_everything(shop)
 
 
-@case(f"{DEFAULT} insert into orders select n, 1 + n % 3, {LARGE_TEXT}, n from generate_series(1000, 1200) n")
+@case(WITH_LARGE_TEXTS)
+def large_rows_that_keep_getting_new_keys_do_not_keep_the_reading_from_ending(shop: Shop) -> None:
+    shop.capture["batch_rows"], shop.witness.splits_transactions = 16, True
+    shop.launch()
+
+    def is_read() -> bool:
+        shop.run("update orders set id = id + 1 where id = (select max(id) from orders)")
+        return bool(shop.holdfast.query("select count(*) from orders")["quality"]["exact"])
+
+    shop.holdfast.until("the reading", is_read)
+
+
+@case(WITH_LARGE_TEXTS)
 def the_index_is_filled_in_chunks_while_rows_change_and_move(shop: Shop) -> None:
     shop.capture["batch_rows"], shop.witness.splits_transactions = 16, True
     barrier = shop.barrier()

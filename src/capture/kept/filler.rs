@@ -36,7 +36,8 @@ impl<'a, I: JoinEntries> RowFiller<'a, I> {
             let old_row = change.old.map(|slot| self.rows.take(slot)).transpose()?.flatten();
             let old = change.old_row(self.layout, old_row.as_deref())?;
             let Some(new) = change.new_row(self.layout, old.as_deref())? else { continue };
-            let (used, owner) = (&change.table.used, owner_of(self.buffer, &change.table.used, &new));
+            let used = &change.table.used;
+            let owner = owner_of(self.buffer, used, &new);
             if self.erased.has(owner) {
                 continue;
             }

@@ -102,7 +102,8 @@ impl MysqlChunks {
             };
             recent.clear();
             for table @ RangedTable { name, mapping, .. } in with_rows.iter().map(|at| &tables[*at]) {
-                let (since, all) = (instant(), table.rows(until.as_ref()));
+                let since = instant();
+                let all = table.rows(until.as_ref());
                 let rows = own_limit.map_or_else(|| all.clone(), |limit| table.first_rows(limit));
                 let sent = read_rows(client, conn, name, mapping, &rows, sink, confirmed).await?;
                 // A result that was cut short would look like the table's end.

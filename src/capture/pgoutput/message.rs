@@ -188,7 +188,10 @@ impl SentRelation {
         let (schema, name, _identity, count) = (body.text()?, body.text()?, body.u8()?, body.u16()?);
         let (mut columns, mut identity) = (Vec::new(), Vec::new());
         for index in 0..usize::from(count) {
-            let (flags, name, type_oid, _modifier) = (body.u8()?, body.text()?, body.u32()?, body.u32()?);
+            let flags = body.u8()?;
+            let name = body.text()?;
+            let type_oid = body.u32()?;
+            let _modifier = body.u32()?;
             columns.push((name, type_oid));
             identity.extend((flags & 1 == 1).then_some(index));
         }

@@ -101,6 +101,7 @@ impl TableSetup<'_> {
     pub fn advice_on_kept_rows(&self) -> Option<String> {
         self.kept_key(&[])?;
         let (_, first) = self.relations().find(|(_, it)| it.kind == 'r' && !it.has_full_identity)?;
+        // The steps for a table whose rows cannot be kept lead to a full identity, or fail if that is not safe.
         let trees = Vec::from_iter(self.trees.iter().map(|tree| TableTree { row_key: Err(""), ..tree.clone() }));
         let steps = TableSetup { trees: &trees, ..*self }.steps(&[]).ok();
         let way_out = steps.map(|steps| format!(". If it is large, avoid that: {}", remedy(steps))).unwrap_or_default();

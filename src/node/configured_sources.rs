@@ -51,7 +51,9 @@ impl ConfiguredSources {
     /// Those that may have an index: of inherited columns, or of kept rows.
     pub fn joining(&self) -> Vec<Arc<str>> {
         let may_have_index = |it: &ConfiguredSource| {
-            it.source.kind == SourceKind::Postgres || it.tables.iter().any(|captured| captured.table.inherits())
+            it.source.kind == SourceKind::Postgres
+                || it.source.kafka.as_ref().is_some_and(|kafka| kafka.keep_owners)
+                || it.tables.iter().any(|captured| captured.table.inherits())
         };
         let joining = self.sources.iter().filter(|(_, source)| may_have_index(source));
         joining.map(|(name, _)| name.clone()).collect()

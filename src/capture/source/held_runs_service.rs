@@ -26,12 +26,16 @@ impl HeldRuns {
     }
 }
 
+pub fn is_disk_full(error: &anyhow::Error) -> bool {
+    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    error.chain().filter_map(|cause| cause.downcast_ref()).any(is_full)
+}
+
 /// `what`: follows the table's name in the reason.
 pub fn index_failure(table: &Table, what: &str, error: &anyhow::Error) -> BlockingError {
     let reason = format!("'{}' {what}: {error:#}", table.present_name);
     // The checkpoint's index is still whole, and a reading would need even more space.
-    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-    if error.chain().filter_map(|cause| cause.downcast_ref()).any(is_full) {
+    if is_disk_full(error) {
         return BlockingError::server(reason, "free space in this node's data folder");
     }
     BlockingError::read_again(vec![table.name.clone()], &reason)

@@ -2,11 +2,14 @@
 //!
 //! Invariant: nothing is published. A table is wrong if its topic is missing, or if none of those messages can be counted.
 
+use holdfast_tiers::join_index::memtable::JoinMemtable;
+
 use super::decode::MessageFormat;
 use super::entry::TopicEntry;
 use super::fetched::TopicExtent;
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
+use super::kept_owners::KeptOwners;
 use super::progress::TableProgress;
 use super::reader::TopicReader;
 use super::sample_service::{TopicSample, sample};
@@ -43,7 +46,9 @@ pub async fn check(
             advice.extend(of_topic(&entry.topic, &extent, source.snapshot));
             let mut reader = TopicReader::new(kafka.rules(source, captured), vec![entry], TableProgress::default(), 1);
             reader.decoder = decoder;
-            messages.iter().for_each(|message| reader.read(message));
+            let mut owners =
+                reader.rules.keeps_owners.then(|| KeptOwners::new(&captured.table, JoinMemtable::default(), true));
+            messages.iter().for_each(|message| reader.read(message, owners.as_mut().map(|it| it as _)));
             let remark = match (reader.changes, reader.faults.pop()) {
                 (0, Some(fault)) => {
                     return Err(wrong(format!("no recent message of '{name}' can be counted"), &fault).into());

@@ -26,6 +26,9 @@ pub struct TopicSettings {
     /// By `table.column`: what its values mean, where messages do not say it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, ValueUnit>,
+    /// Messages may lack their old rows, so each row's merchant is remembered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_owners: bool,
     /// The schema registry of Avro messages: `https://user@host:8081`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
@@ -52,7 +55,9 @@ impl TopicSettings {
         let table = captured.table.clone();
         let unit = |column| self.units.iter().find(|(key, _)| names(key, &table, column)).map(|(_, unit)| *unit);
         let zone = source.datetime_zone.as_ref().and_then(|zone| zone.parse::<Tz>().ok()).unwrap_or(table.zone);
-        RowRules { format: self.format, units: table.columns.iter().map(unit).collect(), zone, table }
+        // Otherwise a row's key says where it is.
+        let keeps_owners = self.keep_owners && !table.key.is_empty() && !table.key.contains(&table.partition_by);
+        RowRules { format: self.format, units: table.columns.iter().map(unit).collect(), zone, keeps_owners, table }
     }
 
     pub fn check(&self, source: &SourceSettings, tables: &[CapturedTable]) -> Result<(), Complaint> {
@@ -102,6 +107,7 @@ impl TopicSettings {
             (table.source_column().is_some(), "it cannot have \"@source\"; name its topics in one source, with `into`"),
             (!is_plain && table.key.is_empty(), "it needs its primary key as `key`: connectors repeat messages"),
             (!is_plain && table.version.is_some(), "it cannot have `version`: the order of messages decides"),
+            (self.keep_owners && table.version.is_some(), "with keep_owners it cannot have `version`"),
             (is_shared && entries.iter().any(|it| it.tables.is_none()), "name it as topic/database.table"),
             (is_plain && entries.iter().any(|it| it.tables.is_some()), "name only that: plain JSON has no tables"),
         ];

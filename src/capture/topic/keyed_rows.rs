@@ -18,10 +18,14 @@ use super::decode::field::{FieldTypes, ValueUnit};
 use super::decode::json::{RawJson, RawObject};
 use super::decode::value::{ColumnValue, FieldReader};
 use super::decode::{MessageChange, MessageFormat};
+use super::kept_owners::EarlierOwner;
 
 /// In place of a large value that an update has not changed: as a text, and as bytes.
 const UNAVAILABLE: [&str; 2] = ["__debezium_unavailable_value", "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="];
 const WHOLE_ROWS: &str = "give the table `replica identity full`, or binlog_row_image=FULL, and take a new snapshot";
+
+const DISPUTED: &str = "its key was last in another partition or table, with another merchant or a delete, and nothing orders \
+    the two. If partitions were added, take a new snapshot. If tables repeat their keys, add the merchant to `key`";
 
 /// All that decides how messages become rows.
 #[derive(Debug, Clone)]
@@ -31,6 +35,7 @@ pub struct RowRules {
     /// By column.
     pub units: Vec<Option<ValueUnit>>,
     pub zone: Tz,
+    pub keeps_owners: bool,
 }
 
 /// By column.
@@ -53,7 +58,8 @@ impl RowRules {
     pub fn digest(&self) -> u64 {
         let describe = |(it, unit): (&Column, _)| serde_json::json!([it.name, it.from, it.kind, it.dropped, unit]);
         let columns: Vec<_> = self.table.columns.iter().zip(&self.units).map(describe).collect();
-        xxh3_64(serde_json::json!([self.format, self.zone.name(), columns]).to_string().as_bytes())
+        let described = serde_json::json!([self.format, self.zone.name(), columns]).to_string();
+        xxh3_64((described + if self.keeps_owners { " keeps owners" } else { "" }).as_bytes())
     }
 
     pub fn row_hash(&self, row: &[ColumnValue<'_>]) -> u64 {
@@ -98,13 +104,77 @@ impl<'a> ChangeReader<'_, 'a> {
             stays = old == key;
             rows.extend((!stays).then_some((-1, old)));
         }
+        self.keyed_upsert(&key, (new, old), stays, rows)
+    }
+
+    /// The key of the change's row, and its merchant unless it is deleted. `None`: it cannot be read.
+    pub fn kept_key(&self, change: &MessageChange<'a>) -> Option<ColumnValues<'a>> {
+        match change {
+            MessageChange::Insert(new) | MessageChange::Update { new, .. } => self.key_of(new).ok(),
+            MessageChange::Delete(old) => {
+                let (table, old) = (&self.rules.table, old.clone().over(self.key));
+                // Outside of the replica identity, the connector invents values.
+                let is_invented = |at: &usize| {
+                    find(&old, &table.columns[*at])
+                        .is_none_or(|field| self.may_invent && self.is_invented(&old, *at, field))
+                };
+                self.values_of(&old, table.key.iter().copied()).ok().filter(|_| !table.key.iter().any(is_invented))
+            }
+        }
+    }
+
+    /// As `read`, for a row whose `key` was counted under the `earlier` merchant.
+    pub fn read_kept(
+        &mut self,
+        change: &MessageChange<'a>,
+        key: ColumnValues<'a>,
+        earlier: EarlierOwner,
+        rows: &mut Vec<(i64, ColumnValues<'a>)>,
+    ) -> Result<(), ChangeFault> {
+        let before = match earlier {
+            EarlierOwner::Unknown => return self.read(change, rows),
+            EarlierOwner::Disputed => return Err(DISPUTED.to_owned().into()),
+            EarlierOwner::NotCounted => None,
+            EarlierOwner::Was(owner) => {
+                let mut before = key.clone();
+                before[self.rules.table.partition_by] = owner;
+                Some(before)
+            }
+        };
+        let (new, old) = match change {
+            MessageChange::Insert(new) => (new, None),
+            MessageChange::Update { old, new } => (new, old.as_ref()),
+            MessageChange::Delete(_) => {
+                rows.extend(before.map(|before| (-1, before)));
+                return Ok(());
+            }
+        };
+        // Debezium sends a delete and an insert instead.
+        let left = old.map(|old| self.values_of(old, self.rules.table.key.iter().copied())).and_then(Result::ok);
+        if left.is_some_and(|left| self.rules.table.key.iter().any(|at| left[*at] != key[*at])) {
+            return Err("an update has changed its key, which keep_owners cannot follow".to_owned().into());
+        }
+        let stays = before.as_ref() == Some(&key);
+        rows.extend(before.filter(|_| !stays).map(|before| (-1, before)));
+        self.keyed_upsert(&key, (new, old), stays, rows)
+    }
+
+    /// As `upsert`. A fault names the row by its `key`.
+    fn keyed_upsert(
+        &mut self,
+        key: &[ColumnValue<'a>],
+        images: (&RawObject<'a>, Option<&RawObject<'a>>),
+        stays: bool,
+        rows: &mut Vec<(i64, ColumnValues<'a>)>,
+    ) -> Result<(), ChangeFault> {
+        let table = &self.rules.table;
         let upserted = match key[table.partition_by] == ColumnValue::NULL {
             true => Err(format!("it has no '{}'", table.columns[table.partition_by].name)),
-            false => self.upsert((new, old), stays, rows),
+            false => self.upsert(images, stays, rows),
         };
         upserted.map_err(|reason| {
             let is_replaced_by_next = !self.rules.table.key.is_empty() && self.rules.table.version.is_none();
-            ChangeFault { reason, row: is_replaced_by_next.then(|| self.rules.row_hash(&key)) }
+            ChangeFault { reason, row: is_replaced_by_next.then(|| self.rules.row_hash(key)) }
         })
     }
 
@@ -161,7 +231,7 @@ impl<'a> ChangeReader<'_, 'a> {
     }
 
     fn value(&self, at: usize, (name, json): (&str, RawJson<'a>)) -> Result<ColumnValue<'a>, String> {
-        let RowRules { table, format, units, zone } = self.rules;
+        let RowRules { table, format, units, zone, .. } = self.rules;
         let (column, form) = (&table.columns[at], self.types.get(name).map(|it| &it.form));
         let reader = FieldReader { format: *format, form, unit: units[at], zone: *zone };
         let value = match is_path_start(column, name) {
@@ -173,9 +243,13 @@ impl<'a> ChangeReader<'_, 'a> {
 
     /// Merchant, key and version; null in all other columns. Of those three only the merchant may be null.
     fn key_of(&self, row: &RawObject<'a>) -> Result<ColumnValues<'a>, String> {
+        self.values_of(row, self.rules.table.row_key().chain(self.rules.table.version))
+    }
+
+    fn values_of(&self, row: &RawObject<'a>, columns: impl Iterator<Item = usize>) -> Result<ColumnValues<'a>, String> {
         let table = &self.rules.table;
         let mut values = vec![ColumnValue::NULL; table.columns.len()];
-        for at in table.row_key().chain(table.version) {
+        for at in columns {
             let field = find(row, &table.columns[at]).filter(|it| !it.1.raw().contains(UNAVAILABLE[0]));
             let may_be_null = at == table.partition_by && !table.key.contains(&at);
             let value = field.map(|field| self.value(at, field)).transpose()?;
@@ -231,7 +305,8 @@ impl<'a> ChangeReader<'_, 'a> {
 }
 
 pub fn unknown_old_value(column: &Column) -> String {
-    format!("it does not say which '{}' the row had; {WHOLE_ROWS}", column.name)
+    let name = &column.name;
+    format!("it does not say which '{name}' the row had; set keep_owners = true in [source.kafka], or {WHOLE_ROWS}")
 }
 
 fn is_available(json: RawJson<'_>) -> bool {

@@ -22,9 +22,11 @@ mod heartbeats;
 #[cfg_attr(not(feature = "drivers"), path = "kafka_missing.rs")]
 mod kafka;
 pub mod kafka_settings;
+mod kept_owners;
 mod keyed_rows;
 mod message_marks;
 mod origins;
+mod owner_index_service;
 mod producers;
 mod progress;
 mod reader;

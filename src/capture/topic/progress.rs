@@ -35,6 +35,9 @@ pub struct TableProgress {
     pub rules: u64,
     /// It has rows from elsewhere, so nothing is read until an operator gives those up.
     pub has_other_rows: bool,
+    /// The index of its kept merchants has every row that is counted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_all_owners: bool,
     /// The topics' ends were reached since the last start from their beginning.
     pub was_read: bool,
     /// When that was last so, Unix milliseconds.

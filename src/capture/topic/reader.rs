@@ -16,6 +16,7 @@ use super::decode::json::{RawJson, RawObject};
 use super::decode::value::ColumnValue;
 use super::decode::{DecodedMessage, MessageChange, MessageDecoder, MessageFormat, MessagePart, TopicMessage};
 use super::entry::TopicEntry;
+use super::kept_owners::{MessageOrigin, OwnerLookup};
 use super::keyed_rows::{ChangeFault, ChangeReader, RowRules, unknown_old_value};
 use super::progress::{TableProgress, TopicProgress, UnreadableMessage};
 use super::snapshots::MessagePlace;
@@ -34,6 +35,8 @@ pub struct TopicReader {
     pub faults: Vec<String>,
     /// The primary key, as one of the messages has it.
     pub key_names: Vec<String>,
+    /// What was read since then is of no use.
+    pub index_failure: Option<anyhow::Error>,
     entries: Vec<TopicEntry>,
     partitions: u16,
     /// Values are converted already.
@@ -52,10 +55,24 @@ impl TopicReader {
         let used =
             vec![UsedColumn { index: 0, conversion: ColumnConversion::Utf8, schema: None }; rules.table.columns.len()];
         let (decoder, compacted, faults, key_names, lanes) = Default::default();
-        Self { rules, progress, decoder, compacted, changes: 0, faults, key_names, entries, partitions, used, lanes }
+        Self {
+            rules,
+            progress,
+            decoder,
+            compacted,
+            changes: 0,
+            faults,
+            key_names,
+            index_failure: None,
+            entries,
+            partitions,
+            used,
+            lanes,
+        }
     }
 
-    pub fn read(&mut self, message: &TopicMessage) {
+    /// `owners`: if its rules keep them.
+    pub fn read(&mut self, message: &TopicMessage, owners: Option<&mut dyn OwnerLookup>) {
         let mut topic = std::mem::take(self.progress.topic(&message.topic));
         let lane = topic.lanes.entry(message.partition).or_default();
         if message.offset >= lane.next {
@@ -65,7 +82,7 @@ impl TopicReader {
             lane.reach(message.offset, message.at_ms);
             // Compaction removes all earlier messages of a key, so nothing was counted that a tombstone would remove.
             let is_row_unread = !self.progress.was_read && (lane.columns.is_empty() || is_late.is_some());
-            if let Err(fault) = self.decode(&mut topic, message, is_row_unread) {
+            if let Err(fault) = self.decode(&mut topic, message, is_row_unread, owners) {
                 self.note(&mut topic, message, fault.into());
             }
             topic.lanes.entry(message.partition).or_default().next += 1;
@@ -82,7 +99,13 @@ impl TopicReader {
         }
     }
 
-    fn decode(&mut self, topic: &mut TopicProgress, message: &TopicMessage, is_row_unread: bool) -> Result<(), String> {
+    fn decode(
+        &mut self,
+        topic: &mut TopicProgress,
+        message: &TopicMessage,
+        is_row_unread: bool,
+        owners: Option<&mut dyn OwnerLookup>,
+    ) -> Result<(), String> {
         let lane = topic.lanes.entry(message.partition).or_default();
         let (key_hash, deleted_key) = (xxh3_64(message.key.as_deref().unwrap_or_default()), lane.deleted_key.take());
         let key_part = message.key.as_ref().and_then(|key| self.decoder.part(key).ok());
@@ -117,7 +140,7 @@ impl TopicReader {
             if self.changes == 0 {
                 self.key_names = decoded.key_names(&key);
             }
-            self.count(topic, message, &decoded, &key);
+            self.count(topic, message, &decoded, &key, owners);
         }
         Ok(())
     }
@@ -133,7 +156,8 @@ impl TopicReader {
 
     fn tombstone<'a>(&self, key: &RawObject<'a>, part: Option<&MessagePart<'_>>) -> Result<DecodedMessage<'a>, String> {
         let table = &self.rules.table;
-        let mut needed = table.row_key().map(|at| &table.columns[at]);
+        let is_needed = |at: &usize| !self.rules.keeps_owners || *at != table.partition_by;
+        let mut needed = table.row_key().filter(is_needed).map(|at| &table.columns[at]);
         if let Some(column) = needed.find(|column| key.0.iter().all(|(name, _)| column.fits(name).is_none())) {
             return Err(format!(
                 "it is a tombstone without a delete before it, and its key has no '{}'; if Debezium unwraps it, set \
@@ -162,14 +186,23 @@ impl TopicReader {
         message: &TopicMessage,
         decoded: &DecodedMessage<'a>,
         key: &RawObject<'a>,
+        mut owners: Option<&mut dyn OwnerLookup>,
     ) {
         let mut rows = Vec::new();
+        let table = origin_of(decoded).unwrap_or_default() ^ decoded.producer.unwrap_or_default();
+        let origin = MessageOrigin { topic: topic.number, partition: message.partition, table };
         for (change, number) in decoded.changes.iter().zip(1..) {
             let (rules, lane) = (&self.rules, topic.lanes.entry(message.partition).or_default());
             let position = if rules.table.key.is_empty() { lane.position() } else { lane.moment() }.plus(number);
             let (types, may_invent) = (&*decoded.types, decoded.may_invent);
-            let mut read =
-                ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns }.read(change, &mut rows);
+            let mut reader = ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns };
+            let mut read = match owners.as_mut().and_then(|owners| Some((owners, reader.kept_key(change)?))) {
+                Some((owners, row)) => match owners.replace(&row, matches!(change, MessageChange::Delete(_)), origin) {
+                    Ok(earlier) => reader.read_kept(change, row, earlier, &mut rows),
+                    Err(error) => return self.index_failure = Some(error),
+                },
+                None => reader.read(change, &mut rows),
+            };
             let out = self.lanes.entry((message.topic.clone(), message.partition));
             let out = out.or_insert_with(|| LaneRows::new(rules, self.partitions, lane.published()));
             for (weight, values) in rows.drain(..) {
@@ -297,15 +330,16 @@ impl LaneRows {
     }
 }
 
+fn origin_of(decoded: &DecodedMessage<'_>) -> Option<u64> {
+    decoded.table.as_ref().map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()))
+}
+
 /// Notes what a message says of its whole table.
 fn mark(topic: &mut TopicProgress, place: MessagePlace, decoded: &DecodedMessage<'_>) -> Result<(), &'static str> {
     if decoded.statement.is_some() {
         return Err("a statement has dropped, renamed or exchanged the table or a part of it");
     }
-    let origin = decoded
-        .table
-        .as_ref()
-        .map(|name| xxh3_64([name.database.as_str(), ".", name.table.as_str()].concat().as_bytes()));
+    let origin = origin_of(decoded);
     if let Some(origin) = origin {
         topic.has_several_origins |= *topic.origin.get_or_insert(origin) != origin;
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_model::batch::BatchTime;
 use holdfast_model::id::{PartitionId, generation};
@@ -19,13 +19,15 @@ use holdfast_tiers::archive::file_service::{Compute, OffThread};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::checkpoint_service::TopicCheckpoints;
+use super::checkpoint_service::{KeptRuns, TopicCheckpoints};
 use super::decode::TopicMessage;
 use super::entry::TopicEntry;
 use super::fetched::{LaneOffsets, TopicExtent};
 use super::heartbeat_service::{ConnectorWatch, StoppedConnector};
 use super::kafka::TopicClient;
 use super::kafka_settings::TopicSettings;
+use super::keyed_rows::RowRules;
+use super::owner_index_service::OwnerIndex;
 use super::progress::{TableProgress, TopicProgress};
 use super::reader::TopicReader;
 use super::registry_service::SchemaRegistry;
@@ -33,11 +35,15 @@ use super::status::StatusStream;
 use crate::checkpoint::{TableGeneration, stream_incarnation};
 use crate::rows::batch_cutter::OutgoingBatch;
 use crate::rows::captured_table::CapturedTable;
+use crate::source::held_runs_service::is_disk_full;
 use crate::source::parts_service::{CaptureParts, CaptureReport};
 use crate::source::publishing_service::BatchPublisher;
 
 const OTHER_ROWS: &str = "it has rows that are not known to be from these topics. Order `reread` to replace them by what the \
     topics still have";
+
+/// A changing index is saved at every so many saves of the checkpoint: each time costs a file in cold storage.
+const SAVE_FACTOR: u32 = 5;
 
 /// By topic.
 type Extents = BTreeMap<String, TopicExtent>;
@@ -56,6 +62,9 @@ pub struct TableFollower<'a> {
     status: &'a mut StatusStream,
     /// Shared with the thread that decodes.
     reader: Arc<Mutex<TopicReader>>,
+    /// Likewise. `None`: the table keeps no merchants.
+    owners: Option<Arc<Mutex<OwnerIndex>>>,
+    next_flush: Instant,
     client: TopicClient,
     registry: Option<SchemaRegistry>,
     publisher: BatchPublisher,
@@ -74,8 +83,10 @@ impl<'a> TableFollower<'a> {
     ) -> Result<Self, String> {
         let TopicSource { parts, kafka, checkpoints, .. } = source;
         let (rules, entries) = (kafka.rules(&parts.source, captured), TopicEntry::all_of(captured)?);
-        let progress = resume(source, captured, rules.digest()).await?;
-        checkpoints.settle(&captured.table.name, &progress).await.map_err(|error| error.to_text())?;
+        let (progress, runs) = resume(source, captured, &rules).await?;
+        let index = |runs| OwnerIndex::new(parts, &captured.table, runs, progress.has_all_owners);
+        let owners = runs.clone().map(index).transpose().map_err(|error| format!("{error:#}"))?;
+        checkpoints.settle(&captured.table.name, &progress, runs).await.map_err(|error| error.to_text())?;
         status.restate();
         let topics = entries.iter().map(|entry| entry.topic.clone()).collect();
         Ok(Self {
@@ -85,6 +96,8 @@ impl<'a> TableFollower<'a> {
             connectors: ConnectorWatch::new(kafka.format, &topics),
             topics,
             reader: Arc::new(Mutex::new(TopicReader::new(rules, entries, progress, parts.partitions))),
+            owners: owners.map(|index| Arc::new(Mutex::new(index))),
+            next_flush: instant(),
             client: TopicClient::new(&parts.source.url, kafka, &parts.settings)?,
             registry: SchemaRegistry::new(kafka, &parts.settings)?,
             publisher: BatchPublisher::new(parts.mq.clone(), parts.settings.clone()),
@@ -101,8 +114,11 @@ impl<'a> TableFollower<'a> {
             let (extents, absent) = self.extents().await?;
             let mut has_moved = self.check_marks(&extents).await?;
             has_moved |= self.observe(&extents, now_ms);
-            if self.reconsider(now_ms).await? || has_moved && self.is_assigned {
+            if self.reconsider(now_ms).await? {
                 return Ok(());
+            }
+            if has_moved && self.is_assigned {
+                return self.flush_all().await;
             }
             let parked = absent.or_else(|| lock(&self.reader).progress.has_other_rows.then(|| OTHER_ROWS.to_owned()));
             if let Some(reason) = parked {
@@ -118,7 +134,7 @@ impl<'a> TableFollower<'a> {
             let (mut is_stated, until) = (false, instant() + settings.heartbeat.duration());
             while !is_stated || instant() < until {
                 if !is_stated && (self.has_reached() || instant() >= until) {
-                    self.heartbeat().await;
+                    self.heartbeat().await?;
                     is_stated = true;
                 } else if self.read(&extents).await?.is_break() {
                     return Ok(());
@@ -201,7 +217,7 @@ impl<'a> TableFollower<'a> {
         let orders = parts.known.get(self.table);
         // Before the consumer starts, a batch might begin a generation whose gap is not stated yet.
         if self.is_assigned {
-            self.flush().await;
+            self.flush().await?;
         }
         let (before, rules) = {
             let reader = lock(&self.reader);
@@ -220,7 +236,12 @@ impl<'a> TableFollower<'a> {
         progress.use_rules(rules.digest(), has_key, now_ms);
         let has_changed = progress != before;
         if has_changed {
-            checkpoints.set(self.table, progress.clone());
+            let mut runs = self.flush_owners().await?;
+            if let Some(runs) = runs.as_mut().filter(|_| progress.generation != before.generation) {
+                runs.clear();
+                progress.has_all_owners = true;
+            }
+            checkpoints.set(self.table, progress.clone(), runs);
             checkpoints.save().await.map_err(|error| error.to_text())?;
         }
         parts.known.change(self.table, |table| {
@@ -268,7 +289,17 @@ impl<'a> TableFollower<'a> {
                 lock(&self.reader).decoder = decoder;
             }
             let (reader, has_registry) = (self.reader.clone(), self.registry.is_some());
-            messages = OffThread.run(move || decode(&mut lock(&reader), messages, has_registry)).await;
+            let owners = self.owners.clone();
+            let work =
+                move || decode(&mut lock(&reader), owners.as_deref().map(lock).as_deref_mut(), messages, has_registry);
+            messages = OffThread.run(work).await;
+            if let Some(error) = lock(&self.reader).index_failure.take() {
+                self.source.checkpoints.forget_owners(self.table);
+                return Err(format!("the index of its kept merchants has failed: {error:#}"));
+            }
+        }
+        if self.owners.as_deref().is_some_and(|index| lock(index).is_full()) {
+            self.flush_owners().await?;
         }
         fetched.reached.iter().for_each(|(name, at, offset)| lock(&self.reader).skip_to(name, *at, *offset));
         let is_repeating = lock(&self.reader).progress.topics.values().any(TopicProgress::is_repeating);
@@ -286,11 +317,11 @@ impl<'a> TableFollower<'a> {
             }
         }
         if fetched.is_truncated || fetched.is_out_of_range {
-            self.flush().await;
+            self.flush_all().await?;
             return Err("a topic no longer has the offset that was to be read".into());
         }
         if fetched.absent.is_some() {
-            self.flush().await;
+            self.flush_all().await?;
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))
@@ -322,14 +353,45 @@ impl<'a> TableFollower<'a> {
         }
     }
 
-    /// Waits until mq has all that was read, and hands the progress to the checkpoint.
-    async fn flush(&mut self) {
+    /// As `flush_all`. But the progress waits while the index of kept merchants is not due.
+    async fn flush(&mut self) -> Result<(), String> {
+        if instant() >= self.next_flush || !self.has_unflushed_owners() {
+            return self.flush_all().await;
+        }
         let batches = lock(&self.reader).cut(true);
         self.publish(batches).await;
-        self.source.checkpoints.set(self.table, lock(&self.reader).progress.clone());
+        Ok(())
     }
 
-    async fn heartbeat(&mut self) {
+    /// Waits until mq has all that was read, and hands the progress to the checkpoint.
+    async fn flush_all(&mut self) -> Result<(), String> {
+        let batches = lock(&self.reader).cut(true);
+        self.publish(batches).await;
+        if self.has_unflushed_owners() {
+            self.next_flush = instant() + self.source.parts.settings.save.duration() * SAVE_FACTOR;
+        }
+        let runs = self.flush_owners().await?;
+        self.source.checkpoints.set(self.table, lock(&self.reader).progress.clone(), runs);
+        Ok(())
+    }
+
+    fn has_unflushed_owners(&self) -> bool {
+        self.owners.as_deref().is_some_and(|index| !lock(index).is_flushed())
+    }
+
+    async fn flush_owners(&mut self) -> Result<KeptRuns, String> {
+        let Some(index) = self.owners.clone() else { return Ok(None) };
+        let erased = self.source.parts.erased_owners();
+        let flushed = OffThread.run(move || lock(&index).flush(erased)).await;
+        flushed.map(Some).map_err(|error| {
+            if !is_disk_full(&error) {
+                self.source.checkpoints.forget_owners(self.table);
+            }
+            format!("the index of its kept merchants cannot be written: {error:#}")
+        })
+    }
+
+    async fn heartbeat(&mut self) -> Result<(), String> {
         let parts = &self.source.parts;
         let reached_ms = self.has_reached().then(|| self.ends.take()).flatten().map(|(at_ms, _)| at_ms);
         if let Some(at_ms) = reached_ms {
@@ -337,7 +399,7 @@ impl<'a> TableFollower<'a> {
             (reader.progress.was_read, reader.progress.read_ms) = (true, at_ms);
             reader.compacted.values_mut().for_each(|is_late| *is_late = false);
         }
-        self.flush().await;
+        self.flush().await?;
         let (gaps, reasons): (Vec<_>, Vec<_>) = lock(&self.reader).gaps(parts.source.snapshot).into_iter().unzip();
         parts.known.change(self.table, |table| table.gap = (!reasons.is_empty()).then(|| reasons.join("; ")));
         // Before the end, a gap that a predecessor has stated may not be found again yet.
@@ -345,6 +407,7 @@ impl<'a> TableFollower<'a> {
             let watermark_ms = reached_ms.map_or(0, |at_ms| self.watermark_ms(at_ms));
             self.state(gaps.first().copied(), watermark_ms).await;
         }
+        Ok(())
     }
 
     /// For topics that were read as far as they went at this time. Notes a connector that has stopped.
@@ -378,20 +441,40 @@ impl<'a> TableFollower<'a> {
 /// Reads up to a message whose schema has to be fetched. Gives the rest.
 fn decode(
     reader: &mut TopicReader,
+    mut index: Option<&mut OwnerIndex>,
     mut messages: std::vec::IntoIter<TopicMessage>,
     has_registry: bool,
 ) -> std::vec::IntoIter<TopicMessage> {
     while let Some(message) =
         messages.as_slice().first().filter(|it| !has_registry || reader.decoder.lacks(it).is_none())
     {
-        reader.read(message);
+        reader.read(message, index.as_mut().map(|index| &mut index.owners as _));
         messages.next();
     }
     messages
 }
 
+/// Also gives the index of kept merchants that goes with it.
+async fn resume(
+    source: &TopicSource,
+    captured: &CapturedTable,
+    rules: &RowRules,
+) -> Result<(TableProgress, KeptRuns), String> {
+    let mut progress = own_progress(source, captured, rules.digest()).await?;
+    let is_new = progress.topics.is_empty();
+    let runs = source.checkpoints.owners(&captured.table.name).filter(|_| rules.keeps_owners && !is_new);
+    if runs.is_none() {
+        progress.has_all_owners = rules.keeps_owners && is_new && !progress.has_other_rows;
+    }
+    if rules.keeps_owners && runs.is_none() && !is_new {
+        // So its messages are read again, as far as they are left.
+        progress.rules = 0;
+    }
+    Ok((progress, rules.keeps_owners.then(|| runs.unwrap_or_default())))
+}
+
 /// The checkpoint's progress, if the counted rows are its own. Otherwise a new one.
-async fn resume(source: &TopicSource, captured: &CapturedTable, rules: u64) -> Result<TableProgress, String> {
+async fn own_progress(source: &TopicSource, captured: &CapturedTable, rules: u64) -> Result<TableProgress, String> {
     let (parts, stream) = (&source.parts, source.parts.stream(captured));
     let entries: BTreeSet<String> = captured.patterns.iter().map(|pattern| pattern.text.clone()).collect();
     let known =

@@ -60,7 +60,13 @@ fn reader(format: MessageFormat, key: &str) -> TopicReader {
     let table = Table::new(&toml::from_str(&table).expect("a table")).expect("it is consistent");
     let mut units = vec![Some(ValueUnit::Days), Some(ValueUnit::LocalMs)];
     units.resize(table.columns.len(), None);
-    let rules = RowRules { table: table.into(), format, units, zone: "Europe/Berlin".parse().expect("a zone") };
+    let rules = RowRules {
+        table: table.into(),
+        format,
+        units,
+        zone: "Europe/Berlin".parse().expect("a zone"),
+        keeps_owners: false,
+    };
     let entry = TopicEntry::parse(if format == Canal { "t/s.t" } else { "t" }).expect("an entry");
     TopicReader::new(rules, vec![entry], TableProgress::default(), 3)
 }
@@ -115,7 +121,7 @@ impl Damage {
                 &message,
             );
         }
-        reader.read(&message);
+        reader.read(&message, None);
     }
 }
 

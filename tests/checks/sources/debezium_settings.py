@@ -22,7 +22,7 @@ from tests.checks.sources.postgres import Postgres
 
 SHARING_A_WORKER = 10
 JSON = "org.apache.kafka.connect.json.JsonConverter"
-MORE_COLUMNS = """alter table orders replica identity full, add sent_at timestamptz default clock_timestamp(),
+MORE_COLUMNS = """alter table orders add sent_at timestamptz default clock_timestamp(),
     add due_on date default current_date + (random() * 900)::int,
     add token bytea default sha224(random()::text::bytea)"""
 MERCHANTS_STAY = """create function stay() returns trigger language plpgsql as
@@ -78,6 +78,7 @@ into = "orders"
 [source.kafka]
 format = "{format}"
 units = {{ {units} }}
+keep_owners = {keeps}
 """
 ROWS = """select order_id, merchant_id, coalesce(channel, '-'), amount, floor(extract(epoch from {paid_at})),
     floor(extract(epoch from sent_at)), due_on, {token} from orders"""
@@ -88,7 +89,8 @@ TOKENS = {"hex": "encode(token, 'hex')", "base64": BASE64, "base64-url-safe": f"
 class Run:
     """The settings of one connector, and holdfast's as the manual gives them."""
 
-    def __init__(self, seed: int, *, is_unwrapped: bool) -> None:
+    def __init__(self, seed: int, *, is_unwrapped: bool, has_old_rows: bool) -> None:
+        self.has_old_rows = has_old_rows
         dice, self.name, self.is_unwrapped = Random(seed), f"run{seed}", is_unwrapped
         self.settings = {name: dice.choice(values) for name, values in CHOICES.items()}
         self.has_schemas = self.settings["value.converter.schemas.enable"] == "true"
@@ -121,9 +123,8 @@ class Run:
         elif self.is_unwrapped and mode == "connect":
             units = {"paid_at": "local_ms"}
         listed = ", ".join(f'"orders.{column}" = "{unit}"' for column, unit in units.items())
-        return CONFIG.format(
-            broker=broker, topic=self.topic, format="json" if self.is_unwrapped else "debezium", units=listed
-        )
+        form, keeps = "json" if self.is_unwrapped else "debezium", str(not self.has_old_rows).lower()
+        return CONFIG.format(broker=broker, topic=self.topic, format=form, units=listed, keeps=keeps)
 
     def true_rows(self, database: Postgres) -> Counter[tuple[str, ...]]:
         # A text is a text, whatever it encodes. Only a schema says that Base64 stands for bytes.
@@ -163,14 +164,18 @@ def start_worker(runs: list[Run], kafka: Kafka, database: Postgres, folder: Path
 
 
 def outcomes(seeds: range, kafka: Kafka, options: argparse.Namespace) -> list[str]:
-    # Unwrapped messages cannot show that a row has left its merchant, as the manual says. They get no such change.
     is_unwrapped = seeds.start // SHARING_A_WORKER % 3 == 1
-    runs, folder = [Run(seed, is_unwrapped=is_unwrapped) for seed in seeds], kafka.folder.with_name(str(seeds.start))
+    has_old_rows = seeds.start // SHARING_A_WORKER % 2 == 0
+    runs = [Run(seed, is_unwrapped=is_unwrapped, has_old_rows=has_old_rows) for seed in seeds]
+    folder = kafka.folder.with_name(str(seeds.start))
     folder.mkdir()
     with ExitStack() as stack:
         database = stack.enter_context(Postgres("postgres", max_wal_senders="30", max_replication_slots="30"))
         database.sql(TABLE.format(time="timestamp"), MORE_COLUMNS, "create publication dbz_publication for all tables")
-        if is_unwrapped:
+        if has_old_rows:
+            database.sql("alter table orders replica identity full")
+        # Without keep_owners, unwrapped messages cannot show that a row has left its merchant, as the manual says.
+        if is_unwrapped and has_old_rows:
             database.sql(MERCHANTS_STAY)
         load = Load(database, seeds.start, changes_keys=True)
         load.write(60)

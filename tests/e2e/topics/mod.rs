@@ -7,6 +7,7 @@ mod commands;
 mod formats;
 mod guesses;
 mod heartbeats;
+mod kept_owners;
 mod losses;
 mod repeats;
 mod without_ids;

@@ -22,6 +22,9 @@ pub struct BlockingError {
     pub place: Option<LogPlace>,
     /// What to do about it.
     pub remedy: String,
+    /// Of a `Refresh` for which reading parts may be enough: the relations that have changed, beside those that the catalog shows.
+    #[serde(skip)]
+    pub changed_relations: Option<Box<[u32]>>,
 }
 
 /// Which remedy applies: it decides whether an operator may order `pass`, and what that does.
@@ -57,7 +60,11 @@ impl BlockingError {
     }
 
     pub fn new(kind: BlockingErrorKind, reason: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into(), place: None, remedy: remedy.into() }
+        Self { kind, reason: reason.into(), place: None, remedy: remedy.into(), changed_relations: None }
+    }
+
+    pub fn read_parts_again(tables: Vec<Arc<str>>, reason: &str, relations: Vec<u32>) -> Self {
+        Self { changed_relations: Some(relations.into()), ..Self::read_again(tables, reason) }
     }
 
     pub fn server(reason: impl Into<String>, remedy: impl Into<String>) -> Self {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a replay gives each change the position that it had. A log that may be another one is an error, never followed.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
@@ -12,11 +13,13 @@ use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::parent_deletes::ParentDelete;
 use crate::cascade::rule::KeyActions;
+use crate::checkpoint::pending::ChangedPart;
 use crate::checkpoint::{DefinedTable, LogCheckpoint, Resume, TableReading};
-use crate::chunks::key_bound::KeyBound;
+use crate::chunks::key_bound::{KeyBound, KeyCollation, OrderedColumn};
 use crate::chunks::seen_changes::{CommittedIds, SeenCommits};
 use crate::compare::skipped_writes::SkippedWrites;
 use crate::join::key_match::KeyMatch;
+use crate::join::purge::DeleteTimes;
 use crate::kept::layout::RowKey;
 use crate::kept::old_rows::KeyedChange;
 use crate::log_owner::LogOwner;
@@ -26,6 +29,7 @@ use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
 use crate::rows::notable::NotableRows;
 use crate::rows::row_buffer::{PartitionBuffer, RowBuffer};
+use crate::rows::rows_part::RowsPart;
 use crate::rows::table_names::{NameCase, TableName};
 
 pub type Work<'a, T> = BoxFuture<'a, Result<T, WorkError>>;
@@ -50,6 +54,11 @@ pub trait ChangeSource: Send + Sync {
 
     /// For `doctor`: the server's kind and version, and advice. With `may_lock`, writers may wait for a moment.
     fn check<'a>(&'a self, tables: &'a [CapturedTable], may_lock: bool) -> Work<'a, (String, Vec<String>)>;
+
+    /// Might `changed_part` find one for this `[[table]]`?
+    fn knows_parts(&self, _resume: &Resume, _table: &str) -> bool {
+        false
+    }
 
     /// `None`: the server keeps nothing for its readers.
     fn retained_log(&self) -> Work<'_, Option<RetainedLog>> {
@@ -88,6 +97,17 @@ pub enum SnapshotPurpose {
     Definitions,
 }
 
+/// Why a part of a table is looked for.
+#[derive(Clone, Copy)]
+pub struct PartCause<'a> {
+    /// As the `BlockingError` names them.
+    pub relations: &'a [u32],
+    /// The tenants that were parked so far.
+    pub parked: &'a BTreeSet<String>,
+    /// A former owner may have published changes beyond the checkpoint, and of relations that the checkpoint does not know.
+    pub may_be_ahead: bool,
+}
+
 /// A connection to one server. The defaults are for a primary that hides no table, and whose log goes on nowhere else.
 pub trait SourceSession: Send + Sync {
     /// Tells it from other servers.
@@ -105,6 +125,14 @@ pub trait SourceSession: Send + Sync {
 
     /// How the server compares the keys by which the table inherits from its parent.
     fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch>;
+
+    /// For each of the texts, whether `bound` is less, equal or greater in an index with this collation.
+    fn compare_texts<'a>(
+        &'a mut self,
+        collation: &'a KeyCollation,
+        bound: &'a str,
+        texts: &'a [String],
+    ) -> Work<'a, Vec<Ordering>>;
 
     /// The key by which the table's rows have to be kept, since the log lacks its old rows. Only for a table that fits.
     fn kept_key<'a>(&'a mut self, _table: &'a CapturedTable, _purpose: FitFor) -> Work<'a, Option<RowKey>> {
@@ -142,8 +170,19 @@ pub trait SourceSession: Send + Sync {
         purpose: SnapshotPurpose,
     ) -> Work<'static, Box<dyn SourceSnapshot>>;
 
-    /// Only while the table's log is followed.
-    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>>;
+    /// Finds the rows that may have changed since `resume` without the log showing it, and lets `resume` go on past that.
+    /// `None`: it may be any. No `SourceLog` may be open.
+    fn changed_part<'a>(
+        &'a mut self,
+        _table: &'a CapturedTable,
+        _cause: PartCause<'a>,
+        _resume: &'a mut Resume,
+    ) -> Work<'a, Option<ChangedPart>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Only while the table's log is followed. The chunks may lack the rows outside of `part`.
+    fn chunks(self: Box<Self>, table: CapturedTable, part: Option<RowsPart>) -> Work<'static, Box<dyn SourceChunks>>;
 
     /// Changes up to `at.position` are left out.
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError>;
@@ -176,14 +215,14 @@ pub trait SourceSnapshot: Send {
 pub struct ChunkStart {
     pub seen: SeenCommits,
     /// The `[[table]]`'s columns by which it can be read in ranges. If there are none, one chunk has all rows.
-    pub order: Vec<usize>,
+    pub order: Vec<OrderedColumn>,
     /// Of the whole table, by the server's statistics.
     pub estimated_rows: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
 pub struct ChunkRange {
-    pub order: Vec<usize>,
+    pub order: Vec<OrderedColumn>,
     /// The lowest key.
     pub from: Option<KeyBound>,
     /// With one, the rows come in the order of their keys, unless the chunk has a `chosen_end`.
@@ -257,6 +296,8 @@ pub struct CutChanges {
     /// Those of these rows, and perhaps others.
     pub ids: CommittedIds,
     pub deletes: Vec<ParentDelete>,
+    /// Only if the source has a join that archives.
+    pub delete_times: DeleteTimes,
     /// An update is one.
     pub changes: u64,
     pub notable: NotableRows,

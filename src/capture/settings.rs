@@ -52,6 +52,8 @@ pub struct Settings {
     pub verify_every: Millis,
     /// The most rows a second that a verification reads from the database (50000; 0: no limit).
     pub verify_rate: u64,
+    /// The fewest rows that are compared before the difference is published, and the progress saved (10000000).
+    pub compare_rows: u64,
     /// For the indexes of a source's inherited columns and kept rows ("512MiB"): filters, memtables, and the rows of one cut.
     pub join_memory: ByteSize,
 }
@@ -114,6 +116,7 @@ impl Settings {
             log_kept: Millis(24 * 3_600_000),
             verify_every: Millis(6 * 3_600_000),
             verify_rate: 50_000,
+            compare_rows: 10_000_000,
             join_memory: ByteSize(512 << 20),
         }
     }

@@ -304,8 +304,20 @@ fn check_join(source: &SourceSettings, child: &CapturedTable) -> Result<(), (&'s
         inheritance.columns.iter().any(|it| it.child == child.partition_by && it.parent != parent.partition_by);
     let need = match () {
         () if !source.snapshot => return Err(("snapshot", "it needs snapshot = true".into())),
-        () if child.history.outlives_source() || parent.history.outlives_source() => {
-            format!("neither it nor '{name}' can have archived_after_days or captured_from")
+        () if child.history.captured_from().is_some() || parent.history.captured_from().is_some() => {
+            format!("neither it nor '{name}' can have captured_from")
+        }
+        () if parent.history.archives()
+            && child.history.archived_after_days() != parent.history.archived_after_days() =>
+        {
+            format!("it needs the same archived_after_days as '{name}', or a purge would take its history")
+        }
+        // Otherwise a row could lose its time, or other values, while it is still counted.
+        () if child.history.archives()
+            && !parent.history.archives()
+            && (parent.inherits() || child.columns[child.time].inherited) =>
+        {
+            format!("'{name}' needs the same archived_after_days")
         }
         // Otherwise a row could find its parent in another tenant's schema.
         () if parent.schema_column().is_some_and(|at| inheritance.join.iter().all(|it| it.parent != at)) => {

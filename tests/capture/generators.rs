@@ -99,6 +99,12 @@ fn consistent_answers_over_inherited_columns_equal_postgres_at_a_commit() {
 }
 
 #[test]
+fn i9_sellers_keep_their_history_when_a_marketplace_purges_orders_and_items_in_any_order() {
+    passes_on(&[Kind::MariaDb], "sources.purges", &["--seeds=2"], " 0 failed");
+    passes_on_postgres("postgres18", "sources.purges", &["--seeds=1", "--first=2"], " 0 failed");
+}
+
+#[test]
 fn pgbench_has_one_sum_through_kills_and_promotions() {
     passes_on_postgres("postgres18", "sources.pgbench", &["failures", "--rounds=1"], "all is equal");
 }

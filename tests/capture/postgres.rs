@@ -24,6 +24,8 @@ fn i1_the_main_traps_make_no_answer_wrong_and_do_the_database_no_harm() {
         "no_reread_for_a_rewrite",
         "unlogged_and_back",
         "tenants.",
+        "parts.",
+        "keys_of_texts",
         "kept_rows.",
     ];
     traps_pass("postgres18", &[&server[..], &tables].concat());

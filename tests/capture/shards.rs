@@ -127,3 +127,58 @@ async fn shards_are_read_in_chunks_while_they_change_whether_their_ids_repeat_or
     );
     capture.stop().await;
 }
+
+async fn text_keys_are_read_in_chunks(kind: Kind, key: &str, shards: usize) {
+    let Some(server) = kind.start_if_installed(&[]) else { return };
+    let table = TABLE.replace("order_id = 'int'", "order_id = 'text'");
+    let code =
+        |number: usize| format!("{}{:x}", ["a", "B", "Ä", "z", "é", "_", "ch", "''"][number % 8], number * 7_919);
+    let create = |shard: usize| {
+        let rows = Vec::from_iter((0..1_500).map(|number| format!("('{}', {shard}, 1, '2026-11-22')", code(number))));
+        let columns = COLUMNS.replace("order_id int", &format!("order_id {key}"));
+        format!(
+            "create table shop.orders_{shard} {columns}; insert into shop.orders_{shard} values {};",
+            rows.join(", ")
+        )
+    };
+    let mut setup =
+        Setup::new(server, &table, &format!("set names utf8mb4; {}", String::from_iter((0..shards).map(create))));
+    (setup.source.tables, setup.source.into) = (vec!["shop.orders_%".into()], Some("orders".into()));
+    setup.settings.batch_rows = 2;
+    let mut capture = setup.start();
+    let mut progress = BTreeSet::new();
+    for round in 0..2_000 {
+        let report = capture.report();
+        if report.state == "following" && !progress.is_empty() {
+            break;
+        }
+        if report.readings.values().any(|reading| progress.insert(reading.rows)) && progress.len() == 4 {
+            capture.kill();
+            capture = setup.start();
+        }
+        let (table, some) =
+            (format!("shop.orders_{}", round % shards), format!("crc32(order_id) % 31 = {}", round % 31));
+        setup.server.sql(&format!(
+            "update {table} set amount = amount + 1 where {some}; \
+             update ignore {table} set order_id = reverse(upper(order_id)) where {some} limit 2"
+        ));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let of_shard = |shard: usize| {
+        format!(
+            "select concat_ws('|', order_id, merchant_id, amount, timestampdiff(microsecond,'1970-01-01',paid_at)) from shop.orders_{shard}"
+        )
+    };
+    setup.equals(&Vec::from_iter((0..shards).map(of_shard)).join(" union all ")).await;
+    let transactions = setup.server.sql("show global status like 'com_begin'");
+    let count = transactions.split_whitespace().last().and_then(|count| count.parse::<usize>().ok());
+    assert!(count > Some(15), "{key}: {transactions}: {progress:?}");
+    capture.stop().await;
+}
+
+#[actix_rt::test]
+async fn keys_that_are_texts_are_read_in_chunks_in_the_order_of_their_collation() {
+    text_keys_are_read_in_chunks(Kind::MariaDb, "varchar(20) collate utf8mb4_czech_ci", 1).await;
+    text_keys_are_read_in_chunks(Kind::MariaDb, "char(20) character set latin1", 2).await;
+    text_keys_are_read_in_chunks(Kind::Mysql8, "char(20) collate utf8mb4_0900_ai_ci", 1).await;
+}

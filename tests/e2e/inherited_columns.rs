@@ -82,7 +82,8 @@ fn a_second_source_reads_a_parent_and_its_child_under_other_names_and_mistakes_a
         (r#""shop.items""#, r#""shop.orders as items""#, "second [[source]]"),
         ("kind = \"mysql\"", "kind = \"mysql\"\nsnapshot = false", "snapshot = true"),
         ("}\npartition_by = \"shop\"", "}", "inherit 'shop'"),
-        ("[table.columns]", "archived_after_days = 9\n[table.columns]", "archived_after_days"),
+        ("[table.columns]", "archived_after_days = 9\n[table.columns]", "needs the same archived_after_days"),
+        ("[table.columns]", "captured_from = '2020-01-01'\n[table.columns]", "captured_from"),
         ("from = \"amount\"", "from = \"net\"", "has no column 'net'"),
         ("from = \"amount\"", "from = \"at\"", "one type"),
     ] {

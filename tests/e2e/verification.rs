@@ -66,6 +66,20 @@ fn a_difference_is_found_unasked_raises_an_incident_and_answers_say_when_the_tab
 }
 
 #[test]
+fn i1_segments_find_each_difference_once_and_a_row_that_cannot_be_read_in_the_last_of_them() {
+    let slow = "heartbeat = '20ms'\nverify_rate = 250\ncompare_rows = 1";
+    let Some(shop) = CapturedShop::start(Kind::MariaDb, slow, |it| it) else { return };
+    shop.unlogged("update orders set amount = 11 where id % 100 = 0");
+    let (code, said) = shop.run(&["verify", "orders"]);
+    assert!(code == 10 && said.contains("10 rows were missing, 10 too many (1,000 rows"), "{said}");
+    shop.assert_equal();
+    shop.unlogged("update orders set shop = null where id = 999");
+    let (code, said) = shop.run(&["verify", "orders"]);
+    assert!(code == 10 && said.contains("cannot be read"), "{said}");
+    eventually("it is stated", LONG, || shop.answer() == Some((10_000, false)));
+}
+
+#[test]
 fn a_slow_verification_goes_on_beside_a_migration() {
     let Some(shop) = CapturedShop::start(Kind::MariaDb, "verify_rate = 200", |it| it) else { return };
     let sent = || shop.database.sql("show global status like 'handler_read_next'");

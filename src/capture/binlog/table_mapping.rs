@@ -22,6 +22,7 @@ use crate::blocking_error::{BlockingError, BlockingErrorKind};
 use crate::cascade::parent_deletes::{CascadeLink, LoggedRow, ParentDeletes, ParentEvent, may_unlink};
 use crate::cascade::statement_deletes::StatementDeletes;
 use crate::cascade::watched::WatchedTable;
+use crate::join::purge::DeleteTimes;
 use crate::position::{LogPlace, UNCOMMITTED};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
@@ -129,6 +130,11 @@ impl TableMapping {
     pub fn size(&self) -> BufferSize {
         // An archived parent is no row here, and its delete must still fill the batch.
         BufferSize { rows: self.size.rows + self.parent_deletes.count(), ..self.size }
+    }
+
+    /// Call it before `cut`.
+    pub fn take_delete_times(&mut self, to: Position) -> DeleteTimes {
+        DeleteTimes(self.targets.iter_mut().flat_map(|table| table.buffer.take_delete_times(to)).collect())
     }
 
     /// Takes the rows up to a position, by table and partition.

@@ -61,7 +61,9 @@ impl CascadeRule {
         let parent = child.parent.as_deref().filter(|parent| parent.has(&key.parent_of(name), case))?;
         // Shards may repeat keys.
         let are_single = child.is_one_table() && parent.is_one_table();
-        if !are_single || key.on_delete == ReferentialAction::Set || child.table.history.outlives_source() {
+        // Only an index tells the database's rows from archived ones.
+        let has_other_rows = child.table.history.outlives_source() && !child.table.inherits();
+        if !are_single || key.on_delete == ReferentialAction::Set || has_other_rows {
             return None;
         }
         let [column] = key.parent_columns.as_slice() else { return None };

@@ -33,6 +33,7 @@ use crate::cascade::rule::CascadeRule;
 use crate::cascade::watched::WatchedTable;
 use crate::checkpoint::pending::{PendingReading, PendingStage};
 use crate::checkpoint::suspicions::TableSuspicions;
+use crate::chunks::key_bound::KeyBound;
 use crate::join::key_match::KeyMatch;
 use crate::kept::layout::RowKey;
 use crate::rows::captured_table::CapturedTable;
@@ -63,12 +64,16 @@ pub struct TableGeneration {
     pub readings: u32,
 }
 
+/// Numbers are seconds, so that none is used twice even if the masters have lost that it was.
+pub fn unused_number(last: u32, now_ms: i64) -> u32 {
+    const YEAR_2026_S: i64 = 1_767_225_600;
+    u32::try_from(now_ms / 1_000 - YEAR_2026_S).unwrap_or(0).max(last + 1)
+}
+
 impl TableGeneration {
-    /// One that was never used. Numbers are seconds, so that none is used twice even if the masters have lost that it was.
+    /// One that was never used.
     pub fn anew(self, now_ms: i64) -> Self {
-        const YEAR_2026_S: i64 = 1_767_225_600;
-        let now = u32::try_from(now_ms / 1_000 - YEAR_2026_S).unwrap_or(0);
-        Self { number: now.max(self.number + 1), readings: 0 }
+        Self { number: unused_number(self.number, now_ms), readings: 0 }
     }
 
     /// This one or a later one, whose stream comes after `seen` if the source has this incarnation.
@@ -90,15 +95,24 @@ pub struct TableReading {
     /// The reading that goes on beside the log. The table has no `rules` meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending: Option<PendingReading>,
+    /// The number of the last part that was read since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_part: Option<u32>,
     /// The `[[table]]`'s zone. Only a change of it replaces the zone in which the table was read so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_zone: Option<String>,
+    /// Its join has kept purged rows counted since then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub archives_joined: bool,
     /// Some reading has come to its end.
     pub was_read: bool,
     /// No captured row of an earlier day counts.
     pub captured_from: Option<Day>,
     /// When its rows were last known to equal the database's, Unix milliseconds.
     pub agreed_ms: Option<i64>,
+    /// Of a verification that has not ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified: Option<VerifiedSoFar>,
     /// Holds from that reading on: a change of the foreign key reads the table again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cascade: Option<CascadeRule>,
@@ -122,6 +136,17 @@ pub struct TableReading {
     /// Labels whose question marks are their own.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub confirmed_labels: BTreeSet<ShownLabel>,
+}
+
+/// The fields are those of its `Verification`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedSoFar {
+    /// The rows with lower keys agree, or are corrected.
+    pub next: KeyBound,
+    pub began_ms: i64,
+    pub rows: u64,
+    pub missing: u64,
+    pub surplus: u64,
 }
 
 impl TableReading {
@@ -191,6 +216,14 @@ const CORRECTIONS: u64 = 1 << 31;
 /// The id of the rows by which verification corrects an incarnation.
 pub fn correction_id(source: &str, table: &CapturedTable, generations: &Generations, incarnation: u64) -> SourceId {
     retraction_id(source, table, generations, incarnation | CORRECTIONS)
+}
+
+/// With `CORRECTIONS`, set in the incarnation of the stream of parts.
+const PARTS: u64 = 1 << 29;
+
+/// The id under which the parts of an incarnation are read again.
+pub fn part_id(source: &str, table: &CapturedTable, of: &Checkpoint) -> SourceId {
+    retraction_id(source, table, &of.generations, of.incarnation | CORRECTIONS | PARTS)
 }
 
 /// The id of the gaps that state suspicions of an incarnation.

@@ -8,7 +8,8 @@ use arrow::array::RecordBatch;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
 
-use super::key_bound::KeyBound;
+use super::key_bound::{KeyBound, OrderedColumn};
+use super::key_comparison::KeyComparison;
 use crate::interface::ChunkRange;
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
@@ -28,25 +29,21 @@ pub struct ChunkRows {
 }
 
 impl ChunkRows {
-    /// Of the parts of a chunk, what lies below its end.
-    pub fn below(mut parts: Vec<Self>, until: Option<&KeyBound>) -> Vec<Self> {
-        let Some(until) = until else { return parts };
-        for part in &mut parts {
-            for (_, rows) in &mut part.rows {
-                let below = until.rows_below(rows);
-                part.fetched -= (rows.num_rows() - below.num_rows()) as u64;
-                *rows = below;
-            }
-            part.rows.retain(|(_, rows)| rows.num_rows() > 0);
+    pub fn below(mut self, until: &KeyComparison) -> Self {
+        for (_, rows) in &mut self.rows {
+            let below = until.rows_below(rows);
+            self.fetched -= (rows.num_rows() - below.num_rows()) as u64;
+            *rows = below;
         }
-        parts
+        self.rows.retain(|(_, rows)| rows.num_rows() > 0);
+        self
     }
 }
 
 pub struct ChunkBuffer {
     rows: RowBuffer,
     settings: Arc<Settings>,
-    order: Vec<usize>,
+    order: Vec<OrderedColumn>,
     limit: Option<u64>,
     fetched: u64,
     last_key: Option<KeyBound>,

@@ -1,12 +1,7 @@
 //! Where one chunk ends and the next begins. Pure.
 //!
-//! Invariant: it has only columns whose converted values are in the database's order: integers and UUIDs.
+//! Invariant: it has only columns whose order is known: integers and UUIDs, and texts with their collation.
 
-use std::cmp::Ordering;
-
-use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::datatypes::Int64Type;
-use holdfast_model::rows::{as_unreadable, weights};
 use holdfast_model::schema::{ColumnType, Table};
 use serde::{Deserialize, Serialize};
 
@@ -16,17 +11,40 @@ use crate::rows::column_conversion::{self, ColumnConversion, DeclaredColumn, Use
 
 const UUID_BYTES: usize = 16;
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyPart {
     Int(i64),
     /// In lower case, with its hyphens.
     Uuid(String),
+    /// Only the database can compare it.
+    Text(String),
+}
+
+/// As the database names it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyCollation {
+    pub name: String,
+    /// Only MySQL has one for each column.
+    pub charset: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OrderedColumn {
+    /// Among those of the `[[table]]`.
+    pub index: usize,
+    /// That of a text.
+    pub collation: Option<KeyCollation>,
+}
+
+/// What only the database knows of a column of its primary key.
+pub enum DeclaredOrder {
+    Uuid,
+    Collated(KeyCollation),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyBound {
-    /// Among those of the `[[table]]`.
-    pub columns: Vec<usize>,
+    pub columns: Vec<OrderedColumn>,
     pub values: Vec<KeyPart>,
 }
 
@@ -35,75 +53,75 @@ pub fn chunk_order(
     table: &Table,
     mapping: &ColumnMapping,
     primary_key: &[String],
-    is_uuid: impl Fn(&DeclaredColumn) -> bool,
-) -> Vec<usize> {
-    let has_order = |at: usize, declared: &DeclaredColumn| match (&mapping.used[at].conversion, table.columns[at].kind)
-    {
-        _ if table.columns[at].dropped || table.columns[at].is_origin() => false,
-        (ColumnConversion::Int { .. }, ColumnType::Int) => declared.base() != "boolean",
-        (ColumnConversion::Binary { length }, _) => *length == Some(UUID_BYTES),
-        _ => is_uuid(declared),
+    declared_order: impl Fn(&DeclaredColumn) -> Option<DeclaredOrder>,
+) -> Vec<OrderedColumn> {
+    let ordered = |(index, declared): (usize, &DeclaredColumn)| {
+        let column = &table.columns[index];
+        let collation = match (&mapping.used[index].conversion, column.kind) {
+            _ if column.dropped || column.is_origin() => return None,
+            (ColumnConversion::Int { .. }, ColumnType::Int) if declared.base() != "boolean" => None,
+            (ColumnConversion::Binary { length: Some(UUID_BYTES) }, _) => None,
+            _ => match declared_order(declared)? {
+                DeclaredOrder::Uuid => None,
+                DeclaredOrder::Collated(collation) => Some(collation),
+            },
+        };
+        Some(OrderedColumn { index, collation })
     };
-    let place = |name: &String| {
-        mapping.read_columns().enumerate().position(|(at, declared)| declared.name == *name && has_order(at, declared))
-    };
-    primary_key.iter().map_while(place).collect()
+    let find = |name: &String| mapping.read_columns().enumerate().filter(|(_, it)| it.name == *name).find_map(ordered);
+    primary_key.iter().map_while(find).collect()
 }
 
 /// The columns with which all of these orders begin.
-pub fn shared_order(orders: impl Iterator<Item = Vec<usize>>) -> Vec<usize> {
-    let shared = |one: Vec<usize>, other: Vec<usize>| {
+pub fn shared_order(orders: impl Iterator<Item = Vec<OrderedColumn>>) -> Vec<OrderedColumn> {
+    let shared = |one: Vec<OrderedColumn>, other: Vec<OrderedColumn>| {
         one.into_iter().zip(other).map_while(|(one, other)| (one == other).then_some(one)).collect()
     };
     orders.reduce(shared).unwrap_or_default()
 }
 
+impl OrderedColumn {
+    pub fn text_part(&self, text: String) -> KeyPart {
+        if self.collation.is_some() { KeyPart::Text(text) } else { KeyPart::Uuid(text) }
+    }
+}
+
 impl KeyBound {
-    /// As `of_row`, with the greatest number in place of one that is too large.
-    pub fn at_most(columns: &[usize], used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Option<Self> {
-        let mut cells = cells.to_vec();
-        for cell in &mut cells {
-            if let SourceCell::Uint(number) = cell {
-                *number = (*number).min(i64::MAX as u64);
-            }
-        }
-        Self::of_row(columns, used, &cells)
+    pub fn has_text(&self) -> bool {
+        self.columns.iter().any(|column| column.collation.is_some())
     }
 
     /// `None`: the row's key cannot be read.
-    pub fn of_row(columns: &[usize], used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Option<Self> {
-        let part = |at: &usize| match &used[*at].conversion {
+    pub fn of_row(columns: &[OrderedColumn], used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Option<Self> {
+        let part = |column: &OrderedColumn| match &used[column.index].conversion {
             conversion @ ColumnConversion::Int { .. } => {
-                column_conversion::int(cells[*at], conversion).ok().map(KeyPart::Int)
+                column_conversion::int(cells[column.index], conversion).ok().map(KeyPart::Int)
             }
             conversion => {
                 let mut text = Vec::new();
-                column_conversion::text(cells[*at], conversion, &mut text).ok()?;
-                String::from_utf8(text).ok().map(KeyPart::Uuid)
+                column_conversion::text(cells[column.index], conversion, &mut text).ok()?;
+                String::from_utf8(text).ok().map(|text| column.text_part(text))
             }
         };
         Some(Self { columns: columns.to_vec(), values: columns.iter().map(part).collect::<Option<_>>()? })
     }
 
-    /// Is it greater than the row's key?
-    pub fn is_above(&self, rows: &RecordBatch, row: usize) -> bool {
-        let compare = |(at, value): (&usize, &KeyPart)| match value {
-            KeyPart::Int(own) => own.cmp(&rows.column(*at).as_primitive::<Int64Type>().value(row)),
-            KeyPart::Uuid(own) => own.as_str().cmp(rows.column(*at).as_string::<i32>().value(row)),
-        };
-        self.columns.iter().zip(&self.values).map(compare).find(|order| order.is_ne()) == Some(Ordering::Greater)
-    }
-
-    /// An unsigned number beyond 63 bits cannot be read, and its row has 0 or null in its place.
-    pub fn may_lack_key(&self, rows: &RecordBatch, row: usize) -> bool {
-        let is_placeholder = |at: &usize| {
-            rows.column(*at).as_primitive_opt::<Int64Type>().is_some_and(|all| all.is_null(row) || all.value(row) == 0)
-        };
-        weights(rows).is_some_and(|all| as_unreadable(all[row]).is_some()) && self.columns.iter().any(is_placeholder)
-    }
-
-    /// Of rows in the order of their keys, those below it.
-    pub fn rows_below(&self, rows: &RecordBatch) -> RecordBatch {
-        rows.slice(0, (0..rows.num_rows()).rfind(|row| self.is_above(rows, *row)).map_or(0, |last| last + 1))
+    /// As `of_row`, for a row that is not below `from`. If one of its numbers is too large, it gives a key between the two.
+    pub fn at_most(
+        columns: &[OrderedColumn],
+        from: Option<&Self>,
+        used: &[UsedColumn],
+        cells: &[SourceCell<'_>],
+    ) -> Option<Self> {
+        let is_too_large =
+            |column: &OrderedColumn| matches!(cells[column.index], SourceCell::Uint(it) if it > i64::MAX as u64);
+        let Some(first) = columns.iter().position(is_too_large) else { return Self::of_row(columns, used, cells) };
+        // The columns behind that number may make the key lower than `from`.
+        if let Some(from) = from.filter(|from| from.values[first] == KeyPart::Int(i64::MAX)) {
+            return Some(from.clone());
+        }
+        let mut lowered = cells.to_vec();
+        columns.iter().filter(|it| is_too_large(it)).for_each(|it| lowered[it.index] = SourceCell::Int(i64::MAX));
+        Self::of_row(columns, used, &lowered)
     }
 }

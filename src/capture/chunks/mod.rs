@@ -15,5 +15,6 @@
 
 pub mod chunk_buffer;
 pub mod key_bound;
+pub mod key_comparison;
 pub mod pace;
 pub mod seen_changes;

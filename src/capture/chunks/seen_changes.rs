@@ -9,7 +9,7 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::Decimal128Type;
 use holdfast_model::position::Position;
 
-use super::key_bound::KeyBound;
+use super::key_comparison::KeyComparison;
 use crate::pgoutput::visibility::SeenTransactions;
 use crate::position::{LogPlace, without_time};
 
@@ -48,7 +48,7 @@ impl SeenCommits {
 #[derive(Clone, Copy)]
 pub struct ReadChunk<'a> {
     /// `None`: it has all further rows.
-    pub until: Option<&'a KeyBound>,
+    pub until: Option<&'a KeyComparison>,
     pub seen: &'a SeenCommits,
 }
 
@@ -56,7 +56,7 @@ pub struct ReadChunk<'a> {
 #[derive(Clone, Copy)]
 pub struct UnreadRows<'a> {
     /// `None`: all.
-    pub from: Option<&'a KeyBound>,
+    pub from: Option<&'a KeyComparison>,
     /// It has the first of them.
     pub chunk: Option<ReadChunk<'a>>,
 }

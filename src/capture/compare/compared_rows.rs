@@ -14,6 +14,7 @@ use holdfast_model::schema::Table;
 use holdfast_model::table_history::{RowTime, row_times};
 use holdfast_tiers::archive::rows_file;
 
+use crate::rows::rows_part::RowsPart;
 use crate::rows::shard::SourceShard;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub struct ComparedRows {
     /// Earlier rows have expired, or are from exports.
     pub from: RowTime,
     pub shard: Option<SourceShard>,
+    /// `None`: all rows.
+    pub part: Option<RowsPart>,
 }
 
 impl ComparedRows {
@@ -37,6 +40,10 @@ impl ComparedRows {
     pub fn select(&self, table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, i64), ArrowError> {
         let rows =
             RecordBatch::try_new(body_schema(table, true, false), rows.columns()[..=table.columns.len()].to_vec())?;
+        let rows = match &self.part {
+            Some(part) => filter_record_batch(&rows, &part.has(table, &rows).into())?,
+            None => rows,
+        };
         let weights = weights(&rows).unwrap_or_default();
         let unreadable = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
         let is_compared = |(time, weight): (Option<RowTime>, &i64)| {

@@ -23,6 +23,8 @@ use super::difference::{ComparedDifference, InsertTraces, OldRows, difference};
 use super::range_sums::{RangeSums, ranges_of};
 use super::unsettled_inserts::UnsettledInserts;
 use crate::blocking_error::WorkError;
+use crate::chunks::key_bound::KeyBound;
+use crate::chunks::key_comparison::KeyComparison;
 
 /// About so many rows of both sides are in memory at a time.
 pub const GROUP_ROWS: usize = 500_000;
@@ -69,11 +71,31 @@ struct PartitionSides {
     unreadable: i64,
 }
 
+impl PartitionSides {
+    fn store(
+        &mut self,
+        table: &Table,
+        file: &mut BatchFile,
+        side: ComparedSide,
+        rows: &RecordBatch,
+    ) -> anyhow::Result<()> {
+        if rows.num_rows() > 0 {
+            self.sums.add(table, side, rows)?;
+            self.stored.push(file.write(side, rows)?);
+        }
+        Ok(())
+    }
+}
+
 struct Sides {
     table: Arc<Table>,
     folder: PathBuf,
     file: BatchFile,
     partitions: Vec<PartitionSides>,
+    /// Rows with lower keys are left out.
+    from: Option<KeyComparison>,
+    /// Either side has had a row that cannot be read.
+    has_unreadable: bool,
 }
 
 /// The comparison of one table.
@@ -102,7 +124,8 @@ fn failure(table: &Table, error: &anyhow::Error) -> WorkError {
 impl TableComparison {
     pub fn new(table: Arc<Table>, folder: &Path, group_rows: usize) -> Result<Self, WorkError> {
         let file = BatchFile::new(folder).map_err(|error| failure(&table, &error))?;
-        let sides = Sides { table, folder: folder.to_owned(), file, partitions: Vec::new() };
+        let sides =
+            Sides { table, folder: folder.to_owned(), file, partitions: Vec::new(), from: None, has_unreadable: false };
         Ok(Self { sides: Arc::new(Mutex::new(sides)), group_rows })
     }
 
@@ -110,7 +133,40 @@ impl TableComparison {
     pub fn add_partition(&self, compared: ComparedRows, unreadable: i64) {
         let sides =
             PartitionSides { compared, sums: RangeSums::default(), stored: Vec::new(), unreadable: -unreadable };
-        lock(&self.sides).partitions.push(sides);
+        let mut all = lock(&self.sides);
+        all.has_unreadable |= unreadable != 0;
+        all.partitions.push(sides);
+    }
+
+    /// Call it before any rows are added. The key has no text.
+    pub fn begin_at(&self, from: Option<&KeyBound>) {
+        lock(&self.sides).from = from.map(KeyComparison::new);
+    }
+
+    /// Leaves out the rows from this key on, once both sides have all below it. The key has no text.
+    pub async fn end_at(&self, until: &KeyBound) -> Result<(), WorkError> {
+        let until = KeyComparison::new(until);
+        self.run(move |Sides { table, folder, file, partitions, .. }| {
+            let all = std::mem::replace(file, BatchFile::new(folder)?);
+            for sides in partitions {
+                sides.sums = RangeSums::default();
+                for stored in std::mem::take(&mut sides.stored) {
+                    sides.store(
+                        table,
+                        file,
+                        stored.side,
+                        &until.rows_where_above(&all.read(table, &stored)?, true)?,
+                    )?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Partitions keep only the number of such rows, so that cannot be compared for a range of keys.
+    pub fn has_unreadable(&self) -> bool {
+        lock(&self.sides).has_unreadable
     }
 
     async fn run<T: Send + 'static>(
@@ -127,15 +183,14 @@ impl TableComparison {
 
     /// Each batch has the table's columns, the weight, and perhaps more.
     pub async fn add(&self, side: ComparedSide, batches: Vec<(PartitionId, RecordBatch)>) -> Result<(), WorkError> {
-        self.run(move |Sides { table, file, partitions, .. }| {
+        self.run(move |Sides { table, file, partitions, from, has_unreadable, .. }| {
             for (partition, rows) in batches {
                 let sides = &mut partitions[usize::from(partition.0)];
                 let (rows, unreadable) = sides.compared.select(table, &rows)?;
                 sides.unreadable += if side == ComparedSide::Database { unreadable } else { -unreadable };
-                if rows.num_rows() > 0 {
-                    sides.sums.add(table, side, &rows)?;
-                    sides.stored.push(file.write(side, &rows)?);
-                }
+                *has_unreadable |= unreadable != 0;
+                let rows = from.as_ref().map_or(Ok(rows.clone()), |from| from.rows_where_above(&rows, false))?;
+                sides.store(table, file, side, &rows)?;
             }
             Ok(())
         })
@@ -211,7 +266,7 @@ impl TableComparison {
     ) -> Result<PartitionDifference, WorkError> {
         let group_rows = self.group_rows;
         let archived = ArchivingRule { may_be_spent: archived.inserts.may_be_spent_in(partition), ..archived.clone() };
-        self.run(move |Sides { table, folder, file, partitions }| {
+        self.run(move |Sides { table, folder, file, partitions, .. }| {
             let sides = &partitions[usize::from(partition.0)];
             let group_of = sides.sums.groups(group_rows);
             let mut groups = vec![Vec::new(); group_of.iter().flatten().max().map_or(0, |last| last + 1)];

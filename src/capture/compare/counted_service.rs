@@ -19,6 +19,7 @@ use holdfast_tiers::cold::{Cold, PartitionFiles};
 use super::compared_rows::{ComparedRows, ComparedSide};
 use super::comparison_service::{GROUP_ROWS, TableComparison};
 use crate::blocking_error::WorkError;
+use crate::rows::rows_part::RowsPart;
 use crate::rows::shard::SourceShard;
 
 const POLL: Duration = Duration::from_millis(20);
@@ -93,6 +94,7 @@ impl CountedSide {
         comparison: &TableComparison,
         (table, partition): (&Table, PartitionId),
         from: Option<Day>,
+        part: Option<&RowsPart>,
     ) -> Result<CountedTable, WorkError> {
         let failed = |reason: String| {
             WorkError::Failed(format!(
@@ -104,10 +106,13 @@ impl CountedSide {
         let mut counted = self.owners.read(read).await.map_err(|error| failed(error.to_string()))?;
         let rows = counted.rows.take().ok_or_else(|| failed("its owner has not named them".into()))?;
         let from = table.history.start_of(counted.complete_from.max(from.unwrap_or(Day::MIN)), self.catalog.calendar());
-        comparison.add_partition(
-            ComparedRows { deleted_keys: rows.deleted_keys, from, shard: self.shard(table) },
-            counted.unreadable,
-        );
+        let compared =
+            ComparedRows { deleted_keys: rows.deleted_keys, from, shard: self.shard(table), part: part.cloned() };
+        if part.is_some_and(|part| part.count() == 0) {
+            comparison.add_partition(compared, 0);
+            return Ok(counted);
+        }
+        comparison.add_partition(compared, counted.unreadable);
         for waiting in rows.waiting {
             let waiting = waiting.decode(table).map_err(|error| failed(error.to_string()))?;
             comparison.add(ComparedSide::Counted, vec![(partition, waiting)]).await?;

@@ -70,7 +70,9 @@ impl OldInserts {
         let may_be_old = |row: usize| until_us.is_none_or(|until_us| table.history.is_archived(times[row], until_us));
         let changed = (0..rows.num_rows()).filter(|row| weights[*row] == -1 && may_be_old(*row));
         let mut found = Self { changed: changed.filter_map(key).collect(), ..Self::default() };
-        for AddedRow { row, replaced } in added_rows(table, rows).into_iter().filter(|added| may_be_old(added.row)) {
+        for AddedRow { row, replaced } in
+            added_rows(table, rows, &identities).into_iter().filter(|added| may_be_old(added.row))
+        {
             // An update can give a row an archived one's merchant, key and time; so can `replace into`.
             if replaced.is_none_or(|old| key(old) != key(row)) {
                 found.doubted_before = until_us.and_then(|it| archived_before(table, it));
@@ -95,15 +97,18 @@ struct AddedRow {
 }
 
 /// `rows` end with their weights and positions. An update's two rows have one position, or neighbouring ones.
-fn added_rows(table: &Table, rows: &RecordBatch) -> Vec<AddedRow> {
+fn added_rows(table: &Table, rows: &RecordBatch, identities: &[u64]) -> Vec<AddedRow> {
     let weights = weights(rows).unwrap_or_default();
     let positions = rows.column(table.columns.len() + 1).as_primitive::<Decimal128Type>().values();
     let mut order: Vec<usize> = (0..rows.num_rows()).collect();
-    order.sort_by_key(|row| (positions[*row], weights[*row]));
+    // The children of one parent may share a position, so only their keys pair them.
+    let child = |row: usize| table.inherits().then(|| (positions[row], identities[row]));
+    order.sort_by_key(|row| (positions[*row], child(*row), weights[*row]));
     // Other weights mark rows that cannot be read.
     let added = (0..order.len()).filter(|at| weights[order[*at]] == 1).map(|at| {
         let row = order[at];
-        let is_its_half = |old: &usize| weights[*old] == -1 && positions[row] - positions[*old] <= 1;
+        let is_its_half =
+            |old: &usize| weights[*old] == -1 && positions[row] - positions[*old] <= 1 && child(*old) == child(row);
         AddedRow { row, replaced: order[..at].last().copied().filter(is_its_half) }
     });
     added.collect()

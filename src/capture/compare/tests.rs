@@ -99,7 +99,7 @@ proptest! {
 
     #[test]
     fn what_is_counted_and_the_difference_are_the_databases_rows(database in orders(1..2), counted in orders(-2..3)) {
-        let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None };
+        let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None, part: None };
         let found = compared(all, 0, [&database, &counted]);
         prop_assert_eq!(summed(found.iter().copied()).len(), found.len(), "no row is named twice, or for nothing");
         prop_assert_eq!(summed(counted.into_iter().chain(found)), summed(database));
@@ -121,7 +121,8 @@ proptest! {
 
 #[test]
 fn deleted_merchants_and_expired_days_are_no_difference_and_unreadable_rows_are_counted() {
-    let rules = ComparedRows { deleted_keys: Arc::new(BTreeSet::from([Key::int(2)])), from: 50, shard: None };
+    let rules =
+        ComparedRows { deleted_keys: Arc::new(BTreeSet::from([Key::int(2)])), from: 50, shard: None, part: None };
     let database = [((2, 1, 60, 5), 1), ((1, 2, 49, 5), 1), ((1, 3, 50, 5), 1), ((1, 4, 60, 0), unreadable(1))];
     let found = compared(rules, 3, [&database, &[((1, 5, 10, 5), 1)]]);
     assert_eq!((found[0], as_unreadable(found[1].1), found.len()), (((1, 3, 50, 5), 1), Some(-2), 2));

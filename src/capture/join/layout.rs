@@ -161,9 +161,9 @@ impl JoinLayout {
         required.count() > usize::from(self.inherits_owner())
     }
 
-    /// For lack of an inherited owner or key.
+    /// As `JoinCounts::without_owner` says.
     pub fn may_leave_rows_out(&self) -> bool {
-        self.inherits_owner() || self.inherits_key()
+        self.inherits_owner() || self.inherits_key() || self.table.history.archives()
     }
 
     pub fn table(&self) -> &Arc<Table> {

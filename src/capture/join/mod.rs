@@ -18,6 +18,7 @@ pub mod layout;
 pub mod left_join;
 pub mod marked_rows;
 pub mod output;
+pub mod purge;
 
 #[cfg(test)]
 mod tests;

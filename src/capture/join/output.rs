@@ -32,7 +32,7 @@ pub struct JoinCause {
 pub struct JoinCounts {
     /// They have a key, and no parent is known to have it.
     pub unmatched: i64,
-    /// The table leaves them out, since their inherited owner or key is null.
+    /// The table leaves them out, since their inherited owner or key is null, or since it archives and they have no parent.
     pub without_owner: i64,
 }
 
@@ -111,6 +111,12 @@ impl JoinOutput {
             |(end, why): (usize, &str)| Some((self.rows.iter().position(|it| it.end == end)?, why.to_owned()));
         let table = layout.table();
         let mut counts = self.counts;
+        // Such a row may be counted already, with the values of a parent that was purged.
+        for (row, mark) in self.rows.iter().zip(&mut rows.marks).filter(|_| table.history.archives()) {
+            if row.end == row.own.end && mark.state == JoinedState::Readable {
+                counts.without_owner += i64::from(std::mem::take(&mut mark.weight));
+            }
+        }
         let troubles =
             [self.trouble.and_then(doubtful), filter(table, &mut rows), check_nulls(table, &mut rows, &mut counts)?];
         let trouble = troubles.into_iter().flatten().find(|(row, _)| rows.marks[*row].weight > 0);

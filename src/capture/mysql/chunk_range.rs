@@ -8,11 +8,12 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::SourceClient;
+use super::key_collations::text_literal;
 use super::snapshot::read_rows;
 use super::tables::{qualified, quoted};
 use crate::binlog::column_mapping::ColumnMapping;
 use crate::blocking_error::WorkError;
-use crate::chunks::key_bound::{KeyBound, KeyPart};
+use crate::chunks::key_bound::{KeyBound, KeyPart, OrderedColumn};
 use crate::interface::{ChunkRange, SnapshotSink, Work};
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
@@ -25,24 +26,30 @@ pub struct RangedTable<'a> {
     pub range: &'a ChunkRange,
 }
 
-fn literal(part: &KeyPart) -> String {
-    match part {
-        KeyPart::Int(number) => number.to_string(),
-        KeyPart::Uuid(text) => format!("x'{}'", text.replace(|letter: char| !letter.is_ascii_hexdigit(), "")),
+fn literal((part, column): (&KeyPart, &OrderedColumn)) -> String {
+    match (part, &column.collation) {
+        (KeyPart::Int(number), _) => number.to_string(),
+        (KeyPart::Text(text), Some(collation)) => text_literal(text, collation),
+        (KeyPart::Uuid(text) | KeyPart::Text(text), _) => {
+            format!("x'{}'", text.replace(|letter: char| !letter.is_ascii_hexdigit(), ""))
+        }
     }
 }
 
 /// The server uses no index for a comparison of rows, so that is written out. `last`: the operator for the key's last column.
 fn compared(key: &[String], bound: &KeyBound, operator: &str, last: &str) -> Option<String> {
-    key.iter().zip(bound.values.iter().map(literal)).rev().fold(None, |rest, (column, value)| match rest {
-        None => Some(format!("{column} {last} {value}")),
-        Some(rest) => Some(format!("({column} {operator} {value} or {column} = {value} and {rest})")),
+    key.iter().zip(bound.values.iter().zip(&bound.columns).map(literal)).rev().fold(None, |rest, (column, value)| {
+        match rest {
+            None => Some(format!("{column} {last} {value}")),
+            Some(rest) => Some(format!("({column} {operator} {value} or {column} = {value} and {rest})")),
+        }
     })
 }
 
 impl RangedTable<'_> {
     fn key(&self) -> Vec<String> {
-        let name = |at: &usize| quoted(&self.mapping.definition.columns[self.mapping.used[*at].index].name);
+        let name =
+            |it: &OrderedColumn| quoted(&self.mapping.definition.columns[self.mapping.used[it.index].index].name);
         self.range.order.iter().map(name).collect()
     }
 
@@ -64,13 +71,13 @@ impl RangedTable<'_> {
 }
 
 struct KeySink<'a> {
-    order: &'a [usize],
+    range: &'a ChunkRange,
     key: Option<KeyBound>,
 }
 
 impl SnapshotSink for KeySink<'_> {
     fn push(&mut self, _: &TableName, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> bool {
-        self.key = KeyBound::at_most(self.order, used, cells);
+        self.key = KeyBound::at_most(&self.range.order, self.range.from.as_ref(), used, cells);
         false
     }
 
@@ -129,11 +136,11 @@ impl SharedRange {
         );
         let count = client.ask(conn.query_first::<u64, _>(query)).await?.ok_or_else(WorkError::silence)?;
         if count > share {
-            let mut sink = KeySink { order: &table.range.order, key: None };
+            let mut sink = KeySink { range: table.range, key: None };
             let row = format!("{} offset {share}", table.first_rows(1));
             read_rows(client, conn, table.name, &table.mapping, &row, &mut sink, &mut BTreeSet::new()).await?;
             let key = sink.key.ok_or_else(|| WorkError::Failed(format!("a key of {} cannot be read", table.name)))?;
-            self.until = Some(table.range.from.clone().filter(|from| from.values > key.values).unwrap_or(key));
+            self.until = Some(key);
         }
         Ok(count.min(share))
     }

@@ -8,6 +8,7 @@ use holdfast_runtime::clock::instant;
 use mysql_async::prelude::Queryable;
 
 use super::chunk_range::{RangedTable, SharedRange};
+use super::key_collations::order_of;
 use super::polite_reader::PoliteReader;
 use super::session::ServerSession;
 use super::snapshot::{BegunSnapshot, SnapshotUse, check_count, read_rows};
@@ -15,7 +16,7 @@ use super::tables::FoundTable;
 use crate::binlog::source_tables::DefinedTable;
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::WorkError;
-use crate::chunks::key_bound::{KeyBound, chunk_order, shared_order};
+use crate::chunks::key_bound::{KeyBound, shared_order};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
 use crate::position::LogPlace;
@@ -63,8 +64,7 @@ impl MysqlChunks {
             return Ok(start);
         }
         for table in tables {
-            let mapping = table.mapping(&self.captured)?;
-            orders.push(chunk_order(&self.captured.table, &mapping, &table.created.primary_key, |_| false));
+            orders.push(order_of(session, &self.captured, table).await?);
         }
         start.order = shared_order(orders.into_iter());
         if tables.len() == 1 || self.estimated_rows.is_none() {

@@ -202,6 +202,7 @@ impl SourceLog for MysqlLog {
             keyed: Default::default(),
             lacking_partition: Default::default(),
             is_commit: without_time(to) == reader.resume().position(),
+            delete_times: reader.mapping().take_delete_times(to),
             rows: reader.cut(to),
             deletes: reader.mapping().parent_deletes.cut(to),
             changes: reader.take_changes(),

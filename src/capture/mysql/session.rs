@@ -2,6 +2,7 @@
 //!
 //! Invariant: a table that the user cannot see is never taken for one that is gone.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +27,14 @@ use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::cascade::rule::KeyActions;
 use crate::checkpoint::LogCheckpoint;
 use crate::checkpoint::resume::Resume;
+use crate::chunks::key_bound::KeyCollation;
 use crate::interface::{
     FitFor, FollowedTable, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession, SourceSnapshot, Work,
 };
 use crate::join::key_match::KeyMatch;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::rows_part::RowsPart;
 use crate::rows::table_names::{NameCase, TableName};
 
 /// For a replica to show that it is current.
@@ -116,6 +119,15 @@ impl SourceSession for ServerSession {
         })
     }
 
+    fn compare_texts<'a>(
+        &'a mut self,
+        collation: &'a KeyCollation,
+        bound: &'a str,
+        texts: &'a [String],
+    ) -> Work<'a, Vec<Ordering>> {
+        Box::pin(key_collations::compare_texts(self, collation, bound, texts))
+    }
+
     fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch> {
         Box::pin(key_collations::find(self, table))
     }
@@ -198,7 +210,7 @@ impl SourceSession for ServerSession {
         Box::pin(async move { Ok(Box::new(MysqlSnapshot::begin(*self, tables, yields).await?) as _) })
     }
 
-    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
+    fn chunks(self: Box<Self>, table: CapturedTable, _: Option<RowsPart>) -> Work<'static, Box<dyn SourceChunks>> {
         Box::pin(async move { Ok(Box::new(MysqlChunks::new(*self, table)) as _) })
     }
 

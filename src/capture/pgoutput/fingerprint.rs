@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_model::window::DAY_US;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,6 +13,7 @@ use super::layout::{TableTree, stored_type};
 use super::lsn::Lsn;
 use super::setup::TableSetup;
 use super::value::PrintedForm;
+use crate::rows::rows_part::{PartTimes, RowsPart};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableFingerprint {
@@ -24,9 +26,15 @@ pub struct TableFingerprint {
     /// The versions of the captured columns, and from where on they have had them, and so their names.
     columns: (u64, Lsn),
     pub is_partitioned: bool,
-    /// By the oid of a partition of a table that archives: all its rows' times are before this, Unix microseconds.
+    /// By the oid of a partition: all its rows' times are among these, if they are read as UTC.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub time_bounds: BTreeMap<u32, i64>,
+    pub times: BTreeMap<u32, PartTimes>,
+    /// By oid: what its rows have in the `[[table]]`'s column for the schema.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    tenants: BTreeMap<u32, String>,
+    /// By oid: its earlier changes are left out, since its part is read again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    read_again_at: BTreeMap<u32, Lsn>,
     /// The latest relations that have left the table, and whose archived rows stay counted. The log may still have changes of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     archived: Vec<ArchivedPartition>,
@@ -102,6 +110,7 @@ impl TableFingerprint {
             for oid in &tree.relations {
                 let relation = &catalog.relations[oid];
                 new.relations.insert(*oid, (relation_hash(setup, tree, relation, relation.file), since));
+                new.tenants.extend(tree.schema_value().map(|schema| (*oid, schema.to_owned())));
                 new.files.extend(RelationFile::of(setup, tree, relation).map(|file| (*oid, file)));
             }
             let root = &catalog.relations[&tree.root];
@@ -133,7 +142,9 @@ impl TableFingerprint {
     /// `end`: of the log, after the catalog was read.
     pub fn forget_archived(&mut self, now: &TableSetup<'_>, before_us: i64, end: Lsn) {
         let is_gone = |oid: &u32| now.trees.iter().all(|tree| tree.relations.binary_search(oid).is_err());
-        for (oid, _) in self.time_bounds.iter().filter(|(oid, bound)| **bound <= before_us && is_gone(oid)) {
+        // A time without a zone may be a day later.
+        let is_old = |times: &PartTimes| times.until_us.saturating_add(DAY_US) <= before_us;
+        for (oid, _) in self.times.iter().filter(|(oid, times)| is_old(times) && is_gone(oid)) {
             let partition = self.as_archived(*oid, end);
             self.archived.extend(self.relations.remove(oid).map(|_| partition));
         }
@@ -233,11 +244,84 @@ impl TableFingerprint {
             later.labels.values_mut().for_each(|from| *from = self.since);
         }
         later.labels.append(&mut self.labels);
+        later.read_again_at.append(&mut self.read_again_at);
+        later.times.extend(self.times.iter().filter(|(oid, _)| self.relations.contains_key(*oid)));
         later.relations.append(&mut self.relations);
         if later.columns.0 == self.columns.0 {
             later.columns = self.columns;
         }
         *self = later;
+    }
+
+    pub fn knows_parts(&self) -> bool {
+        !self.times.is_empty() || !self.tenants.is_empty()
+    }
+
+    pub fn knows_tenant(&self, schema: &str) -> bool {
+        self.tenants.values().any(|known| known == schema)
+    }
+
+    /// The relations that are new, gone, or have changed.
+    pub fn changed_relations(&self, now: &TableSetup<'_>) -> BTreeSet<u32> {
+        let later = Self::new(now, self.since);
+        let hash = |of: &Self, oid: &u32| of.relations.get(oid).map(|(hash, _)| *hash);
+        let all = self.relations.keys().chain(later.relations.keys());
+        all.filter(|oid| hash(self, oid) != hash(&later, oid)).copied().collect()
+    }
+
+    /// Is it new, and as `check` accepts it if it is empty?
+    pub fn may_be_added(&self, now: &TableSetup<'_>, oid: u32) -> bool {
+        !self.relations.contains_key(&oid) && self.needs_only_to_be_empty(now, oid)
+    }
+
+    /// Goes on from `end` with these relations as they are `now`, and gives the rows that they have had or have. Their changes before
+    /// `end` are left out. `times`: those of the partitions now. `None`: other rows may have changed, too, and it is of no more use.
+    pub fn replace_relations(
+        &mut self,
+        now: &TableSetup<'_>,
+        changed: &BTreeSet<u32>,
+        times: BTreeMap<u32, PartTimes>,
+        end: Lsn,
+    ) -> Option<RowsPart> {
+        let mut later = Self { times, ..Self::new(now, end) };
+        let mut part = RowsPart::default();
+        for oid in changed {
+            let sides = Vec::from_iter([&*self, &later].into_iter().filter(|side| side.relations.contains_key(oid)));
+            (!sides.is_empty()).then_some(())?;
+            for side in sides {
+                match side.tenants.get(oid) {
+                    Some(schema) => part.schemas.insert(schema.clone()),
+                    None if later.tenants.is_empty() && self.tenants.is_empty() => {
+                        part.times.insert(*side.times.get(oid)?)
+                    }
+                    None => return None,
+                };
+            }
+        }
+        let is_unchanged = |tree: &&TableTree| self.relations.contains_key(&tree.root) && !changed.contains(&tree.root);
+        let others = Vec::from_iter(now.trees.iter().filter(is_unchanged).cloned());
+        let is_like_another = |tree: &TableTree| is_unchanged(&tree) || others.iter().any(|it| it.has_types_of(tree));
+        // A label that is gone was a changed tenant's own, unless the others have a new one in its place.
+        let has_labels = |of: &Self, own: &Self| of.labels.keys().all(|label| own.labels.contains_key(label));
+        let has_same_labels =
+            has_labels(self, &later) || has_labels(&Self::new(&TableSetup { trees: &others, ..*now }, end), self);
+        (has_same_labels && now.trees.iter().all(is_like_another)).then_some(())?;
+        self.labels.retain(|label, _| later.labels.contains_key(label));
+        self.relations.retain(|oid, _| !changed.contains(oid));
+        self.read_again_at.extend(changed.iter().map(|oid| (*oid, end)));
+        self.renew(now, end);
+        self.times.append(&mut later.times);
+        Some(part)
+    }
+
+    /// The server sends no commit before this any more.
+    pub fn forget_changes_before(&mut self, lsn: Lsn) {
+        self.read_again_at.retain(|_, end| *end > lsn);
+    }
+
+    /// Earlier changes of the relation do not concern the table.
+    pub fn changes_from(&self, oid: u32) -> Lsn {
+        self.read_again_at.get(&oid).map_or(self.since, |end| self.since.max(*end))
     }
 
     /// A change of the relation below this concerns rows that may never have been counted.

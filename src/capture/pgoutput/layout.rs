@@ -2,7 +2,7 @@
 //!
 //! Invariant: a table has the rows that `select` shows: its own, its partitions' and its children's. Each counts once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_model::schema::Table;
 
@@ -13,7 +13,7 @@ use crate::binlog::column_mapping::{ColumnMapping, find_columns};
 use crate::blocking_error::BlockingError;
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::column_conversion::schema_value;
-use crate::rows::table_names::NameCase;
+use crate::rows::table_names::{NameCase, TablePattern};
 
 /// A table that `tables` names.
 #[derive(Debug, Clone)]
@@ -41,17 +41,24 @@ fn root_of(catalog: &ServerCatalog, captured: &CapturedTable, oid: u32) -> Optio
     let is_named = match relation.kind {
         // A pattern does not mean views. One that is named gets an error.
         'v' | 'm' => captured.patterns.iter().any(|pattern| pattern.is_exact() && pattern.name == relation.name),
-        _ => captured.has(&relation.name, NameCase::Matters),
+        _ => TablePattern::choose(&captured.patterns, &relation.name, NameCase::Matters),
     };
     let mut parents = relation.parents.iter().filter(|parent| !parent.is_detaching);
     parents.find_map(|parent| root_of(catalog, captured, parent.oid)).or(is_named.then_some(oid))
+}
+
+/// Those with a table that `tables` names, whether it can be captured or not.
+pub fn named_schemas(catalog: &ServerCatalog, captured: &CapturedTable) -> BTreeSet<String> {
+    let roots = catalog.relations.keys().filter_map(|oid| root_of(catalog, captured, *oid));
+    roots.map(|root| catalog.relations[&root].name.database.to_string()).collect()
 }
 
 impl TableTree {
     pub fn all(catalog: &ServerCatalog, captured: &CapturedTable) -> Result<Vec<Self>, BlockingError> {
         let mut trees = BTreeMap::<u32, Vec<u32>>::new();
         for (oid, CatalogRelation { name, .. }) in &catalog.relations {
-            let Some(root) = root_of(catalog, captured, *oid) else { continue };
+            let is_chosen = |root: &u32| captured.schemas.has(&catalog.relations[root].name.database);
+            let Some(root) = root_of(catalog, captured, *oid).filter(is_chosen) else { continue };
             if captured.patterns.iter().any(|it| it.is_excluded && it.matches(name, NameCase::Matters)) {
                 let reason =
                     format!("`tables` leaves out {name}, which is a part of {}", catalog.relations[&root].name);

@@ -21,13 +21,14 @@ use super::route::{RelationRoute, RouteTarget};
 use crate::blocking_error::BlockingError;
 use crate::compare::skipped_writes::SkippedWrites;
 use crate::interface::{CutChanges, FollowedTable};
+use crate::join::purge::DeleteTimes;
 use crate::kept::old_rows::KeyedChange;
 use crate::position::{LogPlace, without_time};
 use crate::rows::cell::SourceCell;
 use crate::rows::change_writer::{ChangeWriter, RowImage};
 use crate::rows::column_conversion::schema_value;
 use crate::rows::notable::NotableRows;
-use crate::rows::row_buffer::{BufferSize, RowBuffer};
+use crate::rows::row_buffer::{Archiver, BufferSize, RowBuffer};
 use crate::settings::Settings;
 
 /// A connection that has named more relations is made again, since it never says which are gone.
@@ -116,8 +117,13 @@ impl<'a> WholeChange<'a, '_> {
             if let Some((from, tuple)) = moved
                 && let Some(old) = from.moved_row(buffer.table(), (as_of, tuple), cells)
             {
-                let image = RowImage::Moved { at_s: commit.unix_seconds() };
-                ChangeWriter::new(&from.name, &from.used, false).push((buffer, notable), image, &old, position);
+                let at_s = commit.unix_seconds();
+                if buffer.archiver() != Archiver::Join {
+                    let mut writer = ChangeWriter::new(&from.name, &from.used, false);
+                    writer.push((buffer, notable), RowImage::Moved { at_s }, &old, position);
+                } else if buffer.may_be_archived(&from.used, &old, at_s) {
+                    return Err("has got a row from another partition that may be old enough to count as archived");
+                }
             }
             writer.push((buffer, notable), *image, cells, position);
         }
@@ -282,16 +288,16 @@ impl WalReader {
 
     fn check_truncate(&self, mut oids: WireBytes<'_>) -> Result<(), BlockingError> {
         let (commit, _) = self.open.ok_or_else(malformed)?;
-        let mut routes =
-            std::iter::from_fn(|| oids.u32()).filter_map(|oid| self.relations.get(&oid)).flat_map(|it| &it.1);
-        routes
-            .find(|route| route.commits.contains(&commit.lsn))
-            .map_or(Ok(()), |route| Err(self.changed(route, "was truncated")))
+        let routes = std::iter::from_fn(|| oids.u32()).filter_map(|oid| self.relations.get(&oid)).flat_map(|it| &it.1);
+        let truncated = Vec::from_iter(routes.filter(|route| route.commits.contains(&commit.lsn)));
+        let Some(first) = truncated.first() else { return Ok(()) };
+        let relations = truncated.iter().filter(|route| route.target == first.target).map(|route| route.oid).collect();
+        Err(BlockingError { changed_relations: Some(relations), ..self.changed(first, "was truncated") })
     }
 
     fn changed(&self, route: &RelationRoute, how: &str) -> BlockingError {
         let table = self.tables[route.target].captured.table.name.clone();
-        BlockingError::read_again(vec![table], &format!("{} {how}", route.name))
+        BlockingError::read_parts_again(vec![table], &format!("{} {how}", route.name), vec![route.oid])
     }
 
     #[inline]
@@ -381,6 +387,7 @@ impl WalReader {
             keyed: self.keyed.iter_mut().filter_map(take).collect(),
             ids,
             is_commit: without_time(to) == start,
+            delete_times: DeleteTimes(self.tables.iter_mut().flat_map(|it| it.buffer.take_delete_times(to)).collect()),
             rows: self.tables.iter_mut().map(|table| table.buffer.cut_to(to, &mut self.notable)).collect(),
             changes: std::mem::take(&mut self.changes),
             notable: std::mem::take(&mut self.notable),

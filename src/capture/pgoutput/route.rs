@@ -45,6 +45,7 @@ pub struct RouteTarget<'a> {
 
 pub struct RelationRoute {
     pub target: usize,
+    pub oid: u32,
     pub name: TableName,
     /// Rows of other commits do not concern the `[[table]]`.
     pub commits: Range<Lsn>,
@@ -114,6 +115,7 @@ impl RouteTarget<'_> {
         let until = match (own_tree, archived_at) {
             (Some(_), _) => Lsn::NEVER,
             (None, Some(end)) => end,
+            _ if !self.captured.schemas.has(&sent.schema) => return None,
             // It has come and gone.
             _ if self.captured.has(&name, NameCase::Matters) => Lsn::NEVER,
             // A former owner may have counted it as a partition that no checkpoint has.
@@ -137,7 +139,8 @@ impl RouteTarget<'_> {
             may_have_left: archived.is_some_and(|it| it.stays_published)
                 && !self.captured.has(&name, NameCase::Matters),
             name,
-            commits: self.fingerprint.since..until,
+            oid,
+            commits: self.fingerprint.changes_from(oid)..until,
             keeps_early_changes: self.keeps_early_changes,
             needs_skipped_writes: self.needs_skipped_writes,
             time: tree.or(self.trees.first()).and_then(|tree| self.time(tree, sent)),

@@ -9,6 +9,7 @@ use holdfast_model::window::DAY_US;
 use postgres_protocol::escape::escape_literal;
 
 use super::connection::{PostgresConnection, from_json};
+use super::partition_times::partition_times;
 use super::source::PostgresSource;
 use crate::binlog::column_mapping::find_columns;
 use crate::blocking_error::{BlockingError, WorkError};
@@ -21,7 +22,7 @@ use crate::pgoutput::reader::CheckedCatalog;
 use crate::pgoutput::resume::TableFingerprints;
 use crate::rows::captured_table::CapturedTable;
 
-const LOG_END: &str = "select pg_current_wal_insert_lsn() - '0/0'";
+pub const LOG_END: &str = "select pg_current_wal_insert_lsn() - '0/0'";
 
 pub struct CatalogWatch {
     source: PostgresSource,
@@ -74,7 +75,7 @@ impl CatalogWatch {
             }
         }
         if !changed.is_empty() {
-            return Err(BlockingError::read_again(changed, &reasons.join("; ")).into());
+            return Err(BlockingError::read_parts_again(changed, &reasons.join("; "), Vec::new()).into());
         }
         for (trees, _) in trees.iter_mut().zip(&self.keeps_rows).filter(|(_, keeps_rows)| !**keeps_rows) {
             for tree in trees.iter_mut().filter(|tree| tree.row_key.is_ok()) {
@@ -133,7 +134,10 @@ impl CatalogWatch {
         let trees = TableTree::all(catalog, captured)?;
         let setup = self.source.setup(catalog, &trees);
         let archived_after_days = captured.table.history.archived_after_days().filter(|_| fingerprint.is_partitioned);
-        if let Some(days) = archived_after_days {
+        // Otherwise a young row could inherit from a partition that is gone.
+        let mut heirs =
+            self.tables.iter().filter(|it| it.lineage().skip(1).any(|it| it.table.name == captured.table.name));
+        if let Some(days) = archived_after_days.filter(|_| heirs.all(CapturedTable::has_time_of_parent)) {
             // The database's clock decides what is archived, as for a delete.
             let now_us: i64 = connection.json("select (extract(epoch from now()) * 1e6)::int8").await?;
             fingerprint.forget_archived(&setup, now_us - i64::from(days) * DAY_US, connection.json(LOG_END).await?);
@@ -148,32 +152,7 @@ impl CatalogWatch {
         if captured.table.history.archives() {
             fingerprint.note_publication(&setup);
         }
-        for tree in trees.iter().filter(|_| archived_after_days.is_some()) {
-            fingerprint.time_bounds.append(&mut time_bounds(connection, captured, tree).await?);
-        }
+        fingerprint.times.append(&mut partition_times(connection, catalog, captured, &trees).await?);
         Ok(trees)
     }
-}
-
-/// Of the partitions that are ranges of the `[[table]]`'s time, and of those below them. A time without a zone may be a day later.
-async fn time_bounds(
-    connection: &mut PostgresConnection,
-    captured: &CapturedTable,
-    tree: &TableTree,
-) -> Result<BTreeMap<u32, i64>, WorkError> {
-    let time = &tree.mapping.definition.columns[tree.mapping.used[captured.table.time].index];
-    let query = format!(
-        r"with recursive bounds (oid, bound) as (
-            select c.oid, substring(pg_get_expr(relpartbound, 0) from '\) TO \(''(\d{{4}}-[^'']*)''\)$')::timestamptz
-              from pg_class c, pg_inherits, pg_partitioned_table, pg_attribute
-             where c.oid = any (array{:?}::oid[]) and inhrelid = c.oid and partrelid = inhparent and partstrat = 'r' and partnatts = 1
-               and attrelid = partrelid and attnum = partattrs[0] and attname = {}
-               and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype, 'date'::regtype)
-            union select inhrelid, bound from bounds, pg_inherits where inhparent = oid)
-          select coalesce(json_object_agg(oid, (extract(epoch from bound + interval '1 day') * 1e6)::int8), '{{}}')
-            from (select oid, min(bound) bound from bounds where bound is not null group by oid) least_bounds",
-        tree.relations,
-        escape_literal(&time.name)
-    );
-    connection.json(&query).await
 }

@@ -2,11 +2,12 @@
 //!
 //! Invariant: a chunk has rows only of relations that the log's follower watches, and the catalog was the same before and after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_runtime::clock::timer_instant;
+use serde::Deserialize;
 use tokio::task::JoinSet;
 
 use super::connection::{PostgresConnection, unexpected, within};
@@ -16,7 +17,7 @@ use super::source::PostgresSource;
 use super::table_rows::{give_way, guarded, read_rows};
 use crate::blocking_error::WorkError;
 use crate::checkpoint::DefinedTable;
-use crate::chunks::key_bound::{KeyBound, chunk_order, shared_order};
+use crate::chunks::key_bound::{DeclaredOrder, KeyBound, KeyCollation, chunk_order, shared_order};
 use crate::chunks::seen_changes::SeenCommits;
 use crate::interface::{ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
 use crate::pgoutput::catalog::ServerCatalog;
@@ -27,8 +28,9 @@ use crate::pgoutput::resume::{ServerRun, TableFingerprints};
 use crate::pgoutput::row_queries::{ChunkQueries, select};
 use crate::pgoutput::visibility::SeenTransactions;
 use crate::position::LogPlace;
-use crate::rows::captured_table::CapturedTable;
+use crate::rows::captured_table::{CapturedTable, SchemaChoice};
 use crate::rows::column_conversion::DeclaredColumn;
+use crate::rows::rows_part::{PartTimes, RowsPart};
 use crate::rows::table_names::TableName;
 
 /// Of a statement for our locks. A chunk has usually ended by then, and its own lock timeout ends a deadlock.
@@ -56,9 +58,17 @@ pub struct PostgresChunks {
     connection: PostgresConnection,
     run: ServerRun,
     captured: CapturedTable,
+    /// Only rows of these times are read. Empty: all.
+    times: Vec<PartTimes>,
     guard: JoinSet<WorkError>,
     open: Option<OpenChunk>,
     chosen_end: Option<KeyBound>,
+}
+
+#[derive(Deserialize)]
+struct IndexedColumn {
+    name: String,
+    collation: String,
 }
 
 struct OpenChunk {
@@ -73,7 +83,7 @@ async fn read_range(
     queries: &ChunkQueries<'_>,
     sink: &mut dyn SnapshotSink,
 ) -> Result<Option<KeyBound>, WorkError> {
-    let ChunkQueries { catalog, trees, range } = queries;
+    let ChunkQueries { catalog, trees, range, .. } = queries;
     let Some(end) = queries.end() else {
         return read_rows(connection, catalog, trees, &queries.rows(None), sink).await.map(|_| None);
     };
@@ -87,15 +97,36 @@ async fn read_range(
     Ok(until)
 }
 
+/// A chunk that had to skip most rows of a partition would take long.
+fn with_whole_partitions(
+    mut times: BTreeSet<PartTimes>,
+    look: Option<&StreamLook>,
+    captured: &CapturedTable,
+) -> Vec<PartTimes> {
+    let partitions = look.and_then(|it| it.fingerprints.get(&*captured.table.name)).map(|it| it.times.values());
+    let touched = partitions.into_iter().flatten().filter(|partition| times.iter().any(|it| it.overlaps(**partition)));
+    times.extend(Vec::from_iter(touched.copied()));
+    times.into_iter().collect()
+}
+
 impl PostgresChunks {
-    pub async fn new(session: PostgresSession, captured: CapturedTable) -> Result<Self, WorkError> {
+    pub async fn new(
+        session: PostgresSession,
+        mut captured: CapturedTable,
+        part: Option<RowsPart>,
+    ) -> Result<Self, WorkError> {
         let PostgresSession { source, connection, facts: PostgresFacts { run, pid, .. } } = session;
         let other = source.session().await?;
         if other.facts.run != run {
             return Err(WorkError::other_server());
         }
         let guard = JoinSet::from_iter([give_way(other.connection, pid, LONGEST_WAIT)]);
-        Ok(Self { source, connection, run, captured, guard, open: None, chosen_end: None })
+        let RowsPart { schemas, times } = part.unwrap_or_default();
+        if !schemas.is_empty() {
+            captured.schemas = SchemaChoice::Only(schemas);
+        }
+        let times = with_whole_partitions(times, source.looks.borrow().as_ref(), &captured);
+        Ok(Self { source, connection, run, captured, times, guard, open: None, chosen_end: None })
     }
 
     /// A transaction that wrote before the table was published is never sent with those changes.
@@ -145,13 +176,13 @@ impl PostgresChunks {
         };
         let (start, open) = guarded(guard, begin).await?;
         self.open = Some(open);
-        Ok(start)
+        Ok(ChunkStart { estimated_rows: start.estimated_rows.filter(|_| self.times.is_empty()), ..start })
     }
 
     async fn read_chunk(&mut self, range: &ChunkRange, sink: &mut dyn SnapshotSink) -> Result<LogPlace, WorkError> {
         let OpenChunk { visible, catalog, trees } = self.open.take().expect("a chunk is begun before it is read");
-        let Self { connection, source, captured, guard, chosen_end, .. } = self;
-        let queries = ChunkQueries { catalog: &catalog, trees: &trees, range };
+        let Self { connection, source, captured, times, guard, chosen_end, .. } = self;
+        let queries = ChunkQueries { catalog: &catalog, trees: &trees, range, time_column: captured.table.time, times };
         *chosen_end = guarded(guard, read_range(connection, &queries, sink)).await?;
         connection.query("rollback").await?;
         // A transaction's snapshot does not cover DDL: a table that was rewritten before it got its lock reads as empty.
@@ -191,19 +222,29 @@ impl OpenChunk {
         let query = format!(
             "select json_build_array( \
                 (select coalesce(json_object_agg(indrelid, array( \
-                            select attname from unnest(indkey::int2[]) with ordinality part (number, place), pg_attribute \
+                            select json_build_array(attname, attcollation::regcollation) \
+                              from unnest(indkey::int2[]) with ordinality part (number, place), pg_attribute \
                              where place <= indnkeyatts and attrelid = indrelid and attnum = number order by place)), '{{}}') \
                    from pg_index where indrelid = any (array{roots:?}::oid[]) and indisprimary and indisvalid), \
                 (select sum(reltuples::int8) from pg_class where oid = any (array{oids:?}::oid[]) and relkind = 'r' and reltuples > 0))"
         );
-        let (primary_keys, estimated_rows): (BTreeMap<u32, Vec<String>>, _) = connection.json(&query).await?;
+        let (primary_keys, estimated_rows): (BTreeMap<u32, Vec<IndexedColumn>>, _) = connection.json(&query).await?;
         let order_of = |tree: &TableTree| {
             let columns = &catalog.relations[&tree.root].columns;
-            let is_uuid = |declared: &DeclaredColumn| {
-                columns.iter().any(|it| it.name == declared.name && catalog.type_name(it) == Some("uuid"))
+            let key = primary_keys.get(&tree.root).map_or(&[][..], Vec::as_slice);
+            let declared_order = |declared: &DeclaredColumn| {
+                let name = key.iter().find(|it| it.name == declared.name)?.collation.clone();
+                match catalog.type_name(columns.iter().find(|it| it.name == declared.name)?)? {
+                    "uuid" => Some(DeclaredOrder::Uuid),
+                    // The operators of `citext` depend on the role's `search_path`.
+                    "text" | "varchar" | "bpchar" => {
+                        Some(DeclaredOrder::Collated(KeyCollation { name, charset: None }))
+                    }
+                    _ => None,
+                }
             };
-            let primary_key = primary_keys.get(&tree.root).map_or(&[][..], Vec::as_slice);
-            chunk_order(&captured.table, &tree.mapping, primary_key, is_uuid)
+            let names = Vec::from_iter(key.iter().map(|it| it.name.clone()));
+            chunk_order(&captured.table, &tree.mapping, &names, declared_order)
         };
         let order = shared_order(trees.iter().map(order_of));
         Ok(ChunkStart { seen: SeenCommits::Transactions(visible.clone()), order, estimated_rows })

@@ -4,11 +4,13 @@
 //! waits for less than a second.
 
 mod catalog_watch;
+mod changed_part;
 mod chunks;
 pub mod client;
 pub mod connection;
 mod log;
 mod login;
+mod partition_times;
 mod server;
 mod session;
 mod slot;

@@ -2,8 +2,11 @@
 //!
 //! Invariant: it locks no table. Every role sees the whole catalog, so no table is taken for one that is gone.
 
+use std::cmp::Ordering;
+
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
+use super::changed_part;
 use super::chunks::PostgresChunks;
 use super::connection::PostgresConnection;
 use super::log::PostgresLog;
@@ -12,9 +15,12 @@ use super::snapshot::PostgresSnapshot;
 use super::source::PostgresSource;
 use crate::blocking_error::{BlockingError, WorkError};
 use crate::cascade::rule::KeyActions;
+use crate::checkpoint::pending::ChangedPart;
 use crate::checkpoint::{LogCheckpoint, Resume};
+use crate::chunks::key_bound::KeyCollation;
 use crate::interface::{
-    FitFor, FollowedTable, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession, SourceSnapshot, Work,
+    FitFor, FollowedTable, PartCause, Published, SnapshotPurpose, SourceChunks, SourceLog, SourceSession,
+    SourceSnapshot, Work,
 };
 use crate::join::key_match::{KeyMatch, TextKey, text_keys};
 use crate::kept::layout::RowKey;
@@ -22,9 +28,11 @@ use crate::pgoutput::catalog::{ServerCatalog, qualified};
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::lsn::Lsn;
 use crate::pgoutput::resume::other_log;
+use crate::pgoutput::row_queries::comparison;
 use crate::pgoutput::setup::TableSetup;
 use crate::position::LogPlace;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::rows_part::RowsPart;
 use crate::rows::table_names::NameCase;
 
 pub struct PostgresSession {
@@ -78,7 +86,17 @@ impl PostgresSession {
     }
 
     pub async fn examine(&mut self, tables: &[CapturedTable], purpose: FitFor) -> Result<(), WorkError> {
-        let (catalog, mut trees) = (catalog_of(&mut self.connection, tables).await?, Vec::new());
+        let catalog = catalog_of(&mut self.connection, tables).await?;
+        self.examine_in(&catalog, tables, purpose).await
+    }
+
+    pub async fn examine_in(
+        &mut self,
+        catalog: &ServerCatalog,
+        tables: &[CapturedTable],
+        purpose: FitFor,
+    ) -> Result<(), WorkError> {
+        let mut trees = Vec::new();
         for captured in tables {
             let mut named = captured.patterns.iter().filter(|it| it.is_exact() && purpose == FitFor::FirstReading);
             if let Some(missing) = named.find(|it| catalog.relations.values().all(|found| found.name != it.name)) {
@@ -86,14 +104,14 @@ impl PostgresSession {
                 let remedy = "write it as schema.table, such as public.orders, in the case that the catalog has";
                 return Err(BlockingError::server(reason, remedy).into());
             }
-            trees.extend(TableTree::all(&catalog, captured)?);
+            trees.extend(TableTree::all(catalog, captured)?);
         }
-        let setup = self.source.setup(&catalog, &trees);
+        let setup = self.source.setup(catalog, &trees);
         let empty = excused(&mut self.connection, &setup, purpose).await?;
         let mut wrong = Vec::from_iter(setup.check_but_for(&empty).err());
         if self.source.can_read && purpose != FitFor::Following {
             for tree in &trees {
-                wrong.extend(self.missing_right(&catalog, tree).await?);
+                wrong.extend(self.missing_right(catalog, tree).await?);
             }
         }
         Ok(BlockingError::all(wrong)?)
@@ -175,6 +193,18 @@ impl SourceSession for PostgresSession {
         )
     }
 
+    fn compare_texts<'a>(
+        &'a mut self,
+        collation: &'a KeyCollation,
+        bound: &'a str,
+        texts: &'a [String],
+    ) -> Work<'a, Vec<Ordering>> {
+        Box::pin(async move {
+            let signs: Vec<i8> = self.connection.json(&comparison(collation, bound, texts)).await?;
+            Ok(signs.into_iter().map(|sign| sign.cmp(&0)).collect())
+        })
+    }
+
     fn key_match<'a>(&'a mut self, table: &'a CapturedTable) -> Work<'a, KeyMatch> {
         Box::pin(self.find_key_match(table))
     }
@@ -226,8 +256,17 @@ impl SourceSession for PostgresSession {
         })
     }
 
-    fn chunks(self: Box<Self>, table: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
-        Box::pin(async move { Ok(Box::new(PostgresChunks::new(*self, table).await?) as _) })
+    fn changed_part<'a>(
+        &'a mut self,
+        table: &'a CapturedTable,
+        cause: PartCause<'a>,
+        resume: &'a mut Resume,
+    ) -> Work<'a, Option<ChangedPart>> {
+        Box::pin(changed_part::find(self, table, cause, resume))
+    }
+
+    fn chunks(self: Box<Self>, table: CapturedTable, part: Option<RowsPart>) -> Work<'static, Box<dyn SourceChunks>> {
+        Box::pin(async move { Ok(Box::new(PostgresChunks::new(*self, table, part).await?) as _) })
     }
 
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {

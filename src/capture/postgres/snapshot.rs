@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::connection::PostgresConnection;
+use super::partition_times::partition_times;
 use super::server::PostgresFacts;
 use super::session::{PostgresSession, catalog_of, empty_without_identity};
 use super::source::PostgresSource;
@@ -72,6 +73,7 @@ impl PostgresSnapshot {
             let setup = source.setup(&catalog, &found);
             setup.check_but_for(&empty_without_identity(&mut connection, &setup).await?)?;
             let mut fingerprint = TableFingerprint::new(&setup, lsn);
+            fingerprint.times = partition_times(&mut connection, &catalog, captured, &found).await?;
             if captured.table.history.archives() {
                 fingerprint.note_publication(&setup);
             }

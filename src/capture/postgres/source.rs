@@ -14,8 +14,10 @@ use super::server::PostgresFacts;
 use super::session::PostgresSession;
 use super::slot::SourceSlot;
 use crate::blocking_error::{BlockingError, WorkError};
+use crate::checkpoint::Resume;
 use crate::interface::{ChangeSource, FitFor, RetainedLog, SourceSession, Work};
 use crate::pgoutput::catalog::ServerCatalog;
+use crate::pgoutput::fingerprint::TableFingerprint;
 use crate::pgoutput::layout::TableTree;
 use crate::pgoutput::setup::TableSetup;
 use crate::rows::captured_table::CapturedTable;
@@ -109,6 +111,10 @@ impl ChangeSource for PostgresSource {
             let advice = [session.advice_on_kept_rows(tables).await?, facts.advice(&self.slot.name)].concat();
             Ok((format!("PostgreSQL {}", facts.version), advice))
         })
+    }
+
+    fn knows_parts(&self, resume: &Resume, table: &str) -> bool {
+        resume.wal.as_ref().and_then(|wal| wal.tables.get(table)).is_some_and(TableFingerprint::knows_parts)
     }
 
     fn retained_log(&self) -> Work<'_, Option<RetainedLog>> {

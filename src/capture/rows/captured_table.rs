@@ -3,10 +3,11 @@
 //! Invariant: the name of a `[[table]]`'s stream never changes while its first entry in `tables`, its `where` and what it
 //! inherits stay the same.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::datatypes::{Fields, Schema};
-use holdfast_model::inheritance::Inheritance;
+use holdfast_model::inheritance::{ColumnPair, Inheritance};
 use holdfast_model::schema::Table;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -27,11 +28,42 @@ pub struct CapturedTable {
     pub zero_dates: ZeroDates,
     /// Its source counts the existing rows.
     pub can_read: bool,
+    pub schemas: SchemaChoice,
+}
+
+/// Which tenants are meant, of those that the patterns name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SchemaChoice {
+    All,
+    Only(BTreeSet<String>),
+    Except(BTreeSet<String>),
+}
+
+impl SchemaChoice {
+    pub fn has(&self, schema: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(chosen) => chosen.contains(schema),
+            Self::Except(others) => !others.contains(schema),
+        }
+    }
 }
 
 impl CapturedTable {
     pub fn new(table: Arc<Table>, patterns: Vec<TablePattern>) -> Self {
-        Self { table, patterns, parent: None, shard: None, zero_dates: ZeroDates::Null, can_read: true }
+        Self {
+            table,
+            patterns,
+            parent: None,
+            shard: None,
+            zero_dates: ZeroDates::Null,
+            can_read: true,
+            schemas: SchemaChoice::All,
+        }
+    }
+
+    pub fn with_schemas(&self, schemas: SchemaChoice) -> Self {
+        Self { schemas, ..self.clone() }
     }
 
     /// The name of the rows' stream, after that of the source. Another `where` gives another one, so answers say that it was not read yet.
@@ -50,6 +82,15 @@ impl CapturedTable {
 
     pub fn inherits_from(&self, parent: &Self) -> bool {
         self.lineage().nth(1).is_some_and(|it| it.table.name == parent.table.name)
+    }
+
+    /// Are its rows as old as those that they inherit from?
+    pub fn has_time_of_parent(&self) -> bool {
+        let is_time = |parent: &Self, it: &ColumnPair| it.child == self.table.time && it.parent == parent.table.time;
+        self.parent
+            .as_deref()
+            .zip(self.inheritance())
+            .is_some_and(|(parent, all)| all.columns.iter().any(|it| is_time(parent, it)))
     }
 
     /// Itself, then each table that the one before inherits from.
@@ -87,6 +128,6 @@ impl CapturedTable {
     }
 
     pub fn has(&self, name: &TableName, case: NameCase) -> bool {
-        TablePattern::choose(&self.patterns, name, case)
+        TablePattern::choose(&self.patterns, name, case) && self.schemas.has(&name.database)
     }
 }

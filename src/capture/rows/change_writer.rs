@@ -7,7 +7,7 @@ use holdfast_model::position::Position;
 use super::cell::SourceCell;
 use super::column_conversion::UsedColumn;
 use super::notable::{NotableRows, row_name, unreadable_row};
-use super::row_buffer::RowBuffer;
+use super::row_buffer::{Archiver, RowBuffer};
 use super::table_names::TableName;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl<'a> ChangeWriter<'a> {
             (_, Some(was)) if was != is_captured => {
                 notable.crossing = Some((buffer.table().name.clone(), row_name(self.name, buffer.table(), cells)))
             }
-            (_, Some(true)) if self.has_heirs => buffer.merge_update(),
+            (_, Some(true)) if self.has_heirs || buffer.archiver() == Archiver::Join => buffer.merge_update(),
             _ => {}
         }
     }

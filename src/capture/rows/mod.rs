@@ -12,6 +12,7 @@ pub mod column_conversion;
 pub mod column_rules;
 pub mod notable;
 pub mod row_buffer;
+pub mod rows_part;
 pub mod shard;
 pub mod sql_text;
 pub mod table_names;

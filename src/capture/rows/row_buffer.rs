@@ -4,6 +4,7 @@
 //! that cannot be read is marked by its weight. Only what the table's history or `where` says is left out.
 //! No row is an object of its own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Decimal128Array, Int64Array, RecordBatch, UInt32Array};
@@ -28,12 +29,26 @@ const ROW_BYTES: usize = 32;
 /// The weight of a row that the table's `where` leaves out. No cut has it.
 const LEFT_OUT: i64 = 0;
 
+/// Who tells a table's archived rows from its deleted ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Archiver {
+    /// The buffer, at once.
+    Buffer,
+    /// Likewise. A join of the source needs the times of its deletes, since those may reach the join's rows.
+    BufferBesideJoin,
+    /// Its join, by those times.
+    Join,
+}
+
 /// The rows of a table that are not cut yet.
 pub struct RowBuffer {
     table: Arc<Table>,
     partitions: u16,
     zone: Tz,
     zero_dates: ZeroDates,
+    archiver: Archiver,
+    /// In order, in Unix seconds, if the `archiver` needs them.
+    delete_times: Vec<(Position, u32)>,
     /// The column that gets the source's name, and that name.
     source: Option<(usize, Arc<str>)>,
     columns: Vec<BufferedColumn>,
@@ -96,6 +111,8 @@ impl RowBuffer {
             source: None,
             zone,
             zero_dates: ZeroDates::Null,
+            archiver: Archiver::Buffer,
+            delete_times: Vec::new(),
             weights: Vec::new(),
             positions: Vec::new(),
             partition_of: Vec::new(),
@@ -111,6 +128,14 @@ impl RowBuffer {
 
     pub fn with_zero_dates(self, zero_dates: ZeroDates) -> Self {
         Self { zero_dates, ..self }
+    }
+
+    pub fn with_archiver(self, archiver: Archiver) -> Self {
+        Self { archiver, ..self }
+    }
+
+    pub fn archiver(&self) -> Archiver {
+        self.archiver
     }
 
     pub fn table(&self) -> &Arc<Table> {
@@ -235,13 +260,32 @@ impl RowBuffer {
 
     /// The last row was deleted from the database at this time (Unix seconds). Keeps it only if that was `archiving`, or only if not.
     pub fn keep_deleted(&mut self, position: Position, deleted_s: u32, archiving: bool) {
-        let Some(row) = self.weights.len().checked_sub(1).filter(|_| self.ends_at(position)) else { return };
+        if self.archiver != Archiver::Buffer && !archiving {
+            self.delete_times.push((position, deleted_s));
+        }
+        let is_judged = self.archiver != Archiver::Join && self.ends_at(position);
+        let Some(row) = self.weights.len().checked_sub(1).filter(|_| is_judged) else { return };
         // A row that cannot be read counts nowhere, so there is nothing of it to archive.
         let is_archived =
             self.weights[row] == -1 && self.table.history.is_archived(self.time(row), i64::from(deleted_s) * 1_000_000);
         if is_archived != archiving {
             self.truncate(row);
         }
+    }
+
+    /// Might a join have taken the delete of this row for archiving?
+    pub fn may_be_archived(&self, used: &[UsedColumn], cells: &[SourceCell<'_>], deleted_s: u32) -> bool {
+        let (at, history) = (self.table.time, &self.table.history);
+        self.table.columns[at].inherited
+            || self
+                .time_of(&used[at], cells[at])
+                .is_ok_and(|it| history.is_archived(it, i64::from(deleted_s) * 1_000_000))
+    }
+
+    /// Takes those up to a position. Call it before the rows are cut.
+    pub fn take_delete_times(&mut self, to: Position) -> impl Iterator<Item = (Position, u32)> {
+        let taken = self.delete_times.partition_point(|(position, _)| *position <= to);
+        self.delete_times.drain(..taken)
     }
 
     fn time(&self, row: usize) -> Option<RowTime> {
@@ -257,8 +301,11 @@ impl RowBuffer {
 
     /// Gives the rows new positions, at this place of the log; `number` counts on.
     pub fn reposition(&mut self, place: LogPlace, number: &mut u32) {
+        let mut deletes = BTreeMap::from_iter(std::mem::take(&mut self.delete_times));
         for same in self.positions.chunk_by_mut(|a, b| a == b) {
             *number += same.len() as u32;
+            let deleted_s = deletes.remove(&Position(same[0] as u128));
+            self.delete_times.extend(deleted_s.map(|at_s| (place.row_position(*number), at_s)));
             same.fill(place.row_position(*number).0 as i128);
         }
     }
@@ -269,15 +316,18 @@ impl RowBuffer {
         self.columns.iter_mut().zip(later.columns).for_each(|(column, more)| column.append(row, more));
         self.weights.extend(later.weights);
         self.positions.extend(later.positions);
+        self.delete_times.extend(later.delete_times);
         self.partition_of.extend(later.partition_of);
     }
 
     /// Splits off the rows after a position.
     pub fn split_off(&mut self, from: Position) -> Self {
         let left = self.positions.partition_point(|position| *position <= from.0 as i128);
+        let earlier_deletes = self.delete_times.partition_point(|(position, _)| *position <= from);
         Self {
             table: self.table.clone(),
             source: self.source.clone(),
+            delete_times: self.delete_times.split_off(earlier_deletes),
             columns: self.columns.iter_mut().map(|column| column.split_off(left)).collect(),
             weights: self.weights.split_off(left),
             positions: self.positions.split_off(left),
@@ -305,6 +355,7 @@ impl RowBuffer {
         let fresh = Self {
             source: self.source.clone(),
             zero_dates: self.zero_dates,
+            archiver: self.archiver,
             ..Self::new(self.table.clone(), self.partitions, self.zone)
         };
         let Self { table, columns, mut weights, positions, partition_of, .. } = std::mem::replace(self, fresh);

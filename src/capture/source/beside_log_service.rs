@@ -21,7 +21,7 @@ use crate::kept::index_service::KeptIndex;
 use crate::kept::old_rows::KeyedChange;
 use crate::rows::row_buffer::PartitionBuffer;
 
-/// Each has two connections, and a chunk in memory.
+/// Each has up to three connections, and a chunk in memory.
 const MOST_READINGS: usize = 4;
 
 pub struct BesideLog {

@@ -26,7 +26,7 @@ use super::retraction_service::partitions;
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::checkpoint::retraction::{OPENING_SPAN, beyond};
 use crate::checkpoint::{
-    Checkpoint, Generations, TableGeneration, correction_id, source_id, stream_incarnation, suspicion_id,
+    Checkpoint, Generations, TableGeneration, correction_id, part_id, source_id, stream_incarnation, suspicion_id,
 };
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
@@ -166,9 +166,15 @@ impl<'a> EarlierStreams<'a> {
     fn is_open(&self, source: &SourceId, progress: &Progress) -> bool {
         // The log may raise a suspicion while the table is read.
         let own_suspicion = |cause| suspicion_id(&self.parts.source.name, self.captured, self.begun, cause);
-        let is_present =
-            *source == self.current || SuspicionCause::of(source).is_some_and(|cause| own_suspicion(cause) == *source);
+        let is_present = *source == self.current
+            || self.is_of_parts(source)
+            || SuspicionCause::of(source).is_some_and(|cause| own_suspicion(cause) == *source);
         !is_present && progress.high() < Position::LAST
+    }
+
+    /// A part may change while the table is read, and is read afterwards.
+    pub fn is_of_parts(&self, source: &SourceId) -> bool {
+        *source == part_id(&self.parts.source.name, self.captured, self.begun)
     }
 
     fn has_opening(&self, found: &CountedTable) -> bool {
@@ -259,7 +265,7 @@ pub async fn counted_rows(
     let comparison = counted.comparison(table)?;
     for partition in partitions(parts) {
         counted.once((table, partition), COUNTING_WAIT, |found| earlier.are_sealed(found)).await?;
-        if !earlier.are_sealed(&counted.add_rows(&comparison, (table, partition), from).await?) {
+        if !earlier.are_sealed(&counted.add_rows(&comparison, (table, partition), from, None).await?) {
             return Err(WorkError::Failed(format!("partition {partition} has gone back to an earlier state")));
         }
     }

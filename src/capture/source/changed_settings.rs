@@ -22,6 +22,8 @@ pub struct Refresh {
     pub reason: String,
     /// The log cannot be followed past the cause, so it goes on at its end.
     pub skips_log: bool,
+    /// As `BlockingError` has them.
+    pub changed_relations: Option<Box<[u32]>>,
 }
 
 /// Changes with anything in the configuration that decides which rows and values a table gets.
@@ -143,7 +145,7 @@ pub fn tables_to_read(
     }
     match reasons.join("; ") {
         reason if reason.is_empty() => Ok(None),
-        reason if can_read => Ok(Some(Refresh { tables: found, reason, skips_log: false })),
+        reason if can_read => Ok(Some(Refresh { tables: found, reason, skips_log: false, changed_relations: None })),
         reason => {
             let remedy = "with snapshot = false it cannot be read: take the change back, or give it a [[source]] of its \
                 own, with the same url";

@@ -23,6 +23,7 @@ use super::fitness_service::hidden_table;
 use super::mq_undo_service::MqUndo;
 use super::parts_service::CaptureParts;
 use super::retraction_service::mq_ends;
+use super::text_order_service::TextOrder;
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::{ChunkProgress, READING_END};
@@ -31,11 +32,12 @@ use crate::chunks::key_bound::KeyBound;
 use crate::chunks::pace::{ChunkPace, MeasuredChunk};
 use crate::chunks::seen_changes::{ReadChunk, SeenCommits, UnreadRows, positions_of, rows_where};
 use crate::compare::later_changes::LaterChanges;
-use crate::interface::{ChangeSource, ChunkRange, ChunkStart, SnapshotSink, SourceChunks, Work};
+use crate::interface::{ChangeSource, ChunkRange, ChunkStart, SnapshotSink, SourceChunks, SourceSession, Work};
 use crate::position::{LogPlace, without_time};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::cell::SourceCell;
 use crate::rows::column_conversion::UsedColumn;
+use crate::rows::rows_part::RowsPart;
 use crate::rows::table_names::TableName;
 
 const POLL: Duration = Duration::from_millis(5);
@@ -73,6 +75,8 @@ pub struct ChunkedTable<'a> {
     pub captured: &'a CapturedTable,
     /// The one whose log is followed.
     pub server: &'a str,
+    /// Other rows are not needed.
+    pub part: Option<&'a RowsPart>,
 }
 
 impl ChunkedTable<'_> {
@@ -106,13 +110,15 @@ impl ChunkedTable<'_> {
         chunks.confirm(&followed).await?.map_or(Ok(()), |name| Err(SnapshotFailure::OtherDefinition(name)))
     }
 
+    pub async fn session(self) -> Result<Box<dyn SourceSession>, WorkError> {
+        let session = self.source.connect().await?;
+        if session.server() == self.server { Ok(session) } else { Err(WorkError::other_server()) }
+    }
+
     pub async fn connect(self) -> Result<Box<dyn SourceChunks>, WorkError> {
-        let mut session = self.source.connect().await?;
-        if session.server() != self.server {
-            return Err(WorkError::other_server());
-        }
+        let mut session = self.session().await?;
         hidden_table(self.parts, &mut *session, self.captured).await?.map_or(Ok(()), Err)?;
-        session.chunks(self.captured.clone()).await
+        session.chunks(self.captured.clone(), self.part.cloned()).await
     }
 }
 
@@ -153,6 +159,7 @@ pub struct ChunkedSnapshot<'a> {
     table: ChunkedTable<'a>,
     consumer: &'a mut dyn ChunkConsumer,
     tap: LogTap,
+    texts: TextOrder<'a>,
     next: Option<KeyBound>,
     taken_back_to: Position,
     rows: u64,
@@ -160,6 +167,16 @@ pub struct ChunkedSnapshot<'a> {
     saved_at: Instant,
     /// The consumer has no part of a chunk.
     is_between_chunks: bool,
+}
+
+/// May a reading stop that has got so many rows, and would go on at this key?
+pub type StopRule<'a> = &'a (dyn Fn(u64, &KeyBound) -> bool + Sync);
+
+pub struct ChunksRead {
+    /// Those with a question mark that their rows had.
+    pub labels: BTreeSet<ShownLabel>,
+    /// The consumer has all rows below it, and some changes of the others. `None`: it has all.
+    pub next: Option<KeyBound>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -182,12 +199,15 @@ impl<'a> ChunkedSnapshot<'a> {
         let parts = table.parts;
         let start = started(&tap).await?;
         let spans = Vec::from_iter(cut_off.into_iter().chain([changes_between(progress.taken_back_to, start)]));
-        let unread = UnreadRows { from: progress.next.as_ref(), chunk: None };
+        let mut texts = TextOrder::new(table);
         let wanted = |_| LaterChanges::within(id.clone(), &spans);
         let mut undo = MqUndo::new(parts, &table.captured.table, &progress.mq_from, wanted);
         while let Some(undone) = undo.next_rows().await? {
             for (partition, rows) in undone {
                 let is_own = |row: usize| positions_of(&rows)[row] as u128 <= READING_END.0;
+                let logged = Vec::from_iter(rows_where(&rows, |row| Some(!is_own(row))));
+                let from = texts.comparison(progress.next.as_ref(), &logged).await?;
+                let unread = UnreadRows { from: from.as_ref(), chunk: None };
                 let is_meant = |row| if is_own(row) { Some(true) } else { unread.see(&rows, row, &Default::default()) };
                 let rows = rows_where(&rows, is_meant).ok_or(SnapshotFailure::LostProgress(UNKNOWN_KEY.into()))?;
                 let most = parts.settings.rows_of_a_batch(&rows);
@@ -205,6 +225,7 @@ impl<'a> ChunkedSnapshot<'a> {
             table,
             consumer,
             tap,
+            texts,
             next,
             taken_back_to: start,
             rows,
@@ -225,13 +246,13 @@ impl<'a> ChunkedSnapshot<'a> {
         }
     }
 
-    /// Reads the further chunks. Gives the labels with a question mark that their rows had.
-    pub async fn read(mut self) -> Result<BTreeSet<ShownLabel>, SnapshotFailure> {
+    /// Reads the further chunks.
+    pub async fn read(mut self, may_stop: StopRule<'_>) -> Result<ChunksRead, SnapshotFailure> {
         self.idle_until_followed(without_time(self.taken_back_to)).await?;
         let mut labels = BTreeSet::new();
         let mut failures = 0;
-        loop {
-            match self.read_on_one_connection(&mut labels, &mut failures).await {
+        let next = loop {
+            match self.read_on_one_connection(&mut labels, &mut failures, may_stop).await {
                 Err(SnapshotFailure::Work(WorkError::Failed(reason)))
                     if self.is_between_chunks && failures < MOST_FAILURES =>
                 {
@@ -245,28 +266,34 @@ impl<'a> ChunkedSnapshot<'a> {
                 }
                 result => break result?,
             }
-        }
+        };
         // A table that the user cannot see any more has looked empty.
         let ChunkedTable { parts, source, captured, .. } = self.table;
         let hidden = hidden_table(parts, &mut *source.connect().await?, captured).await?;
-        hidden.map_or(Ok(labels), |error| Err(WorkError::from(error).into()))
+        hidden.map_or(Ok(ChunksRead { labels, next }), |error| Err(WorkError::from(error).into()))
     }
 
+    /// Gives the key at which it has stopped.
     async fn read_on_one_connection(
         &mut self,
         labels: &mut BTreeSet<ShownLabel>,
         failures: &mut u32,
-    ) -> Result<(), SnapshotFailure> {
+        may_stop: StopRule<'_>,
+    ) -> Result<Option<KeyBound>, SnapshotFailure> {
         let mut chunks = self.table.connect().await?;
         if self.next.is_none() {
             self.idle(chunks.await_writers()).await??;
         }
         loop {
+            let rows_before = self.rows;
             let outcome = self.read_chunk(&mut *chunks).await?;
             labels.append(&mut chunks.take_confirmed_labels());
             *failures = 0;
             if outcome == ChunkOutcome::TableIsRead {
-                return Ok(());
+                return Ok(None);
+            }
+            if self.rows > rows_before && self.next.as_ref().is_some_and(|next| may_stop(self.rows, next)) {
+                return Ok(self.next.clone());
             }
         }
     }
@@ -280,7 +307,7 @@ impl<'a> ChunkedSnapshot<'a> {
             return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()).into());
         }
         if self.next.as_ref().is_some_and(|next| next.columns != order) {
-            return Err(SnapshotFailure::LostProgress("it has another primary key now".into()));
+            return Err(SnapshotFailure::LostProgress("its primary key has other columns or collations now".into()));
         }
         let range =
             ChunkRange { from: self.next.clone(), limit: self.pace.rows().filter(|_| !order.is_empty()), order };
@@ -330,9 +357,10 @@ impl<'a> ChunkedSnapshot<'a> {
             return Ok(ChunkOutcome::RowsAreLeft);
         }
         self.table.confirm(chunks).await?;
+        let parts = self.texts.below(held.parts, until.as_ref()).await?;
         self.is_between_chunks = false;
-        self.take_back(Some(ReadChunk { until: until.as_ref(), seen })).await?;
-        for part in ChunkRows::below(held.parts, until.as_ref()) {
+        self.take_back(Some(seen), until.as_ref()).await?;
+        for part in parts {
             self.give(part).await?;
         }
         if until.is_none() {
@@ -355,7 +383,7 @@ impl<'a> ChunkedSnapshot<'a> {
         let mut stall = LogStall::new();
         loop {
             let has_passed = self.tap.followed_to() >= end.position();
-            self.take_back(Some(ReadChunk { until: None, seen })).await?;
+            self.take_back(Some(seen), None).await?;
             if has_passed {
                 return self.table.confirm(chunks).await.map(|()| ChunkOutcome::TableIsRead);
             }
@@ -378,7 +406,7 @@ impl<'a> ChunkedSnapshot<'a> {
         let is_due = self.saved_at.elapsed() >= parts.settings.save.duration();
         let mq_from = if is_due { Some(mq_ends(parts).await?) } else { None };
         self.is_between_chunks = false;
-        self.take_back(None).await?;
+        self.take_back(None, None).await?;
         if let Some(mq_from) = mq_from {
             let progress =
                 ChunkProgress { next: self.next.clone(), taken_back_to: self.taken_back_to, mq_from, rows: self.rows };
@@ -394,9 +422,14 @@ impl<'a> ChunkedSnapshot<'a> {
         self.consumer.take(rows).await
     }
 
-    async fn take_back(&mut self, chunk: Option<ReadChunk<'_>>) -> Result<(), WorkError> {
+    /// `by_chunk`: what the chunk has seen that was just read. `until`: where that ends.
+    async fn take_back(&mut self, by_chunk: Option<&SeenCommits>, until: Option<&KeyBound>) -> Result<(), WorkError> {
         let (cuts, to) = self.tap.take()?;
-        let unread = UnreadRows { from: self.next.as_ref(), chunk };
+        let changed = Vec::from_iter(cuts.iter().flat_map(|cut| &cut.rows).map(|(_, rows)| rows.clone()));
+        let from = self.texts.comparison(self.next.as_ref(), &changed).await?;
+        let until = self.texts.comparison(until, &changed).await?;
+        let chunk = by_chunk.map(|seen| ReadChunk { until: until.as_ref(), seen });
+        let unread = UnreadRows { from: from.as_ref(), chunk };
         let mut seen = BTreeMap::<PartitionId, Vec<RecordBatch>>::new();
         for TappedCut { rows, ids, .. } in cuts {
             for (partition, rows) in rows {
@@ -472,7 +505,7 @@ impl SnapshotSink for StreamedChunk<'_, '_> {
             let took = std::mem::replace(&mut self.begun, timer_instant()).elapsed();
             self.snapshot.consumer.note_chunk(took, self.estimated_rows);
             tokio::task::yield_now().await;
-            self.snapshot.take_back(Some(ReadChunk { until: None, seen: self.seen })).await
+            self.snapshot.take_back(Some(self.seen), None).await
         })
     }
 }

@@ -22,6 +22,7 @@ use crate::compare::counted_service::CountedSide;
 use crate::compare::later_changes::LaterChanges;
 use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::rows_part::RowsPart;
 
 pub struct CountedAt<'a> {
     pub parts: &'a CaptureParts,
@@ -34,6 +35,8 @@ pub struct CountedAt<'a> {
     pub mq_from: &'a [Offset],
     /// Rows of earlier days are not compared.
     pub first_day: Option<Day>,
+    /// `None`: all rows.
+    pub part: Option<&'a RowsPart>,
 }
 
 impl CountedAt<'_> {
@@ -80,7 +83,10 @@ impl CountedAt<'_> {
         if counted.once((table, partition), COUNTING_WAIT, is_ready).await.is_err() {
             return Ok(counted.once((table, partition), Duration::ZERO, has_reached).await.map(|_| None)?);
         }
-        let found = counted.add_rows(comparison, (table, partition), self.first_day).await?;
+        let none = RowsPart::default();
+        let part =
+            self.part.map(|part| if part.reaches(table, partition, self.parts.partitions) { part } else { &none });
+        let found = counted.add_rows(comparison, (table, partition), self.first_day, part).await?;
         if !is_ready(&found) {
             return Err(WorkError::Failed(format!("partition {partition} has lost some of its latest changes")).into());
         }

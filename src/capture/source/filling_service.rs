@@ -156,7 +156,7 @@ impl<'a> IndexFilling<'a> {
             return Err(WorkError::Failed("the database does not show the last commits of its log yet".into()).into());
         }
         if self.next.as_ref().is_some_and(|next| next.columns != order) {
-            return Err(SnapshotFailure::LostProgress("it has another primary key now".into()));
+            return Err(SnapshotFailure::LostProgress("its primary key has other columns or collations now".into()));
         }
         let Some(limit) = self.pace.rows().filter(|_| !order.is_empty()) else {
             // During one long chunk, all changes would have to wait in memory.

@@ -58,10 +58,11 @@ pub async fn hidden_table(
 pub async fn check_followed(parts: &CaptureParts, session: &mut dyn SourceSession) -> Result<(), WorkError> {
     for captured in parts.tables.iter().filter(|captured| !parts.is_parked(captured)) {
         let name = &captured.table.name;
-        match misfit(parts, session, captured, FitFor::Following).await? {
-            // The reading parks it.
-            Some(error) if parts.source.snapshot && parts.tables.len() > 1 => {
-                return Err(BlockingError::read_again(vec![name.clone()], &error.reason).into());
+        let has_others = parts.tables.len() > 1 || captured.table.schema_column().is_some();
+        match misfit(parts, session, &parts.followed(captured), FitFor::Following).await? {
+            // The reading parks it, or some of its tenants.
+            Some(error) if parts.source.snapshot && has_others => {
+                return Err(BlockingError::read_parts_again(vec![name.clone()], &error.reason, Vec::new()).into());
             }
             Some(error) => return Err(error.into()),
             None => {}

@@ -26,6 +26,7 @@ use crate::join::layout::JoinLayout;
 use crate::join::left_join::{JoinChanges, JoinSide};
 use crate::join::marked_rows::MarkedRows;
 use crate::join::output::{JoinOutput, JoinResult};
+use crate::join::purge::DeleteTimes;
 use crate::rows::row_buffer::PartitionBuffer;
 
 /// A changing index is saved at every so many saves of the checkpoint: each time costs a file in cold storage.
@@ -58,6 +59,7 @@ impl TableJoin {
 pub struct GrowingCut {
     pub rows: Vec<Vec<PartitionBuffer>>,
     pub deletes: Vec<ParentDelete>,
+    pub delete_times: Arc<DeleteTimes>,
     /// For the joins of their children.
     pub joined: BTreeMap<usize, MarkedRows>,
     pub unreadable: Option<String>,
@@ -183,6 +185,7 @@ impl SourceJoins {
         ensure!(has_all || further.iter().all(is_told), "its erased rows may have children");
         let parents = joined.map_or_else(|| MarkedRows::of_cut(&parts.tables[parent].table, &cut.rows[parent]), Ok)?;
         let (settings, partitions, limits) = (parts.settings.clone(), parts.partitions, parts.join_limits());
+        let delete_times = cut.delete_times.clone();
         let work = move |TableJoin { layout, index, counter }: &mut TableJoin, erased: &ErasedOwners| {
             let (mut changes, mut out) = (JoinChanges::default(), JoinOutput::new(limits.changed_bytes));
             layout.add_parents(&parents, &mut changes)?;
@@ -192,7 +195,8 @@ impl SourceJoins {
             index.flush_if_full().and_then(|()| index.merge())?;
             let JoinResult { rows: joined, unreadable, counts } = out.finish(layout)?;
             counter.add(counts);
-            Ok((joined.cut(layout.table(), partitions, &settings), joined, unreadable))
+            let spared = delete_times.spare_joined(layout.table(), &joined);
+            Ok((spared.as_ref().unwrap_or(&joined).cut(layout.table(), partitions, &settings), joined, unreadable))
         };
         let (rows, joined, unreadable) = self.work_on(table, work).await?;
         cut.deletes.extend(further.into_iter().flat_map(|link| cascaded(&joined, link)));

@@ -14,9 +14,9 @@ use serde::Serialize;
 
 use crate::binlog::unsure_labels::ShownLabel;
 use crate::cascade::rule::KeyActions;
-use crate::checkpoint::pending::PendingReading;
+use crate::checkpoint::pending::{PartReading, PendingReading};
 use crate::checkpoint::suspicions::TableSuspicions;
-use crate::checkpoint::{DefinedTable, TableReading, TableReadings};
+use crate::checkpoint::{DefinedTable, TableReading, TableReadings, VerifiedSoFar};
 use crate::join::key_match::KeyMatch;
 use crate::kept::layout::RowKey;
 use crate::rows::table_names::TableName;
@@ -37,6 +37,10 @@ pub struct KnownTable {
     pub defined: Arc<[DefinedTable]>,
     /// Why it is to be read again.
     pub wants_reading: Option<String>,
+    /// Likewise, where reading or parking a part of it may be enough.
+    pub wants_part: Option<String>,
+    /// Why some of its tenants cannot be captured.
+    pub tenant_trouble: Option<String>,
     /// An operator has asked for that, and so accepts the archived rows that are ambiguous.
     pub is_reading_ordered: bool,
     /// What a table from a topic lacks while it is followed, and whether an operator does without that.
@@ -47,6 +51,8 @@ pub struct KnownTable {
     /// Those that its join leaves out. `None`: it can have none, or they are not counted yet.
     pub rows_without_owner: Option<u64>,
     pub wants_verification: bool,
+    /// When an operator last asked for one, Unix milliseconds.
+    pub verification_ordered_ms: i64,
     pub is_verifying: bool,
     pub verification: Option<Verification>,
     /// The last verification has left it suspected. The next one waits until then, Unix milliseconds.
@@ -61,6 +67,8 @@ pub struct KnownTable {
     pub lacks_counted_rows: bool,
     /// Chunks cannot give the index of its kept rows, so that needs one snapshot.
     pub cannot_be_filled: bool,
+    /// A later segment has had a row that cannot be read, so its next comparison is not divided.
+    pub needs_one_segment: bool,
     /// Of the reading beside the log, and why its last attempt has failed.
     pub progress: Option<ReadingProgress>,
     pub reading_failure: Option<String>,
@@ -102,6 +110,14 @@ impl KnownTable {
         self.reading.as_ref()?.pending.as_ref()
     }
 
+    pub fn part(&self) -> Option<&PartReading> {
+        self.pending()?.part.as_ref()
+    }
+
+    pub fn is_being_read(&self) -> bool {
+        self.pending().is_some_and(|pending| !pending.is_idle())
+    }
+
     pub fn end_filling(&mut self) {
         self.reading.iter_mut().flat_map(|reading| &mut reading.pending).for_each(|it| it.is_filling = false);
     }
@@ -119,6 +135,14 @@ impl KnownTable {
     pub fn logged(&self) -> BTreeSet<TableName> {
         let undefined = self.reading.iter().flat_map(|reading| &reading.undefined);
         self.defined.iter().map(|table| &table.name).chain(undefined).cloned().collect()
+    }
+
+    /// The progress of a verification that may go on: nothing since its start asks for a new one.
+    pub fn verified_so_far(&self) -> Option<&VerifiedSoFar> {
+        let reading = self.reading.as_ref().filter(|_| !self.is_suspected())?;
+        let is_current =
+            |it: &&VerifiedSoFar| it.began_ms >= self.verification_ordered_ms && Some(it.began_ms) > reading.doubted_ms;
+        reading.verified.as_ref().filter(is_current)
     }
 
     pub fn is_suspected(&self) -> bool {
@@ -164,7 +188,7 @@ impl KnownTables {
 
     /// Is a table being read beside the log?
     pub fn has_pending(&self) -> bool {
-        lock(&self.0).values().any(|table| table.pending().is_some())
+        lock(&self.0).values().any(KnownTable::is_being_read)
     }
 
     /// For checkpoints.

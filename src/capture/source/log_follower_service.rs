@@ -19,6 +19,7 @@ use super::archiving_time_service::deleted_until_us;
 use super::cascade_service::CascadingCut;
 use super::index_copy_service::IndexCopies;
 use super::joining_service::{GrowingCut, SourceJoins, join_failure};
+use super::part_reading_service;
 use super::parts_service::{CaptureParts, CaptureReport};
 use super::publishing_service::{AckedBatch, BatchPublisher};
 use super::retraction_service::{StreamIncarnation, close_gaps};
@@ -35,7 +36,7 @@ use crate::position::{LogPlace, without_time};
 use crate::rows::batch_cutter::{BatchCutter, OutgoingBatch};
 use crate::rows::captured_table::CapturedTable;
 use crate::rows::notable::UNREADABLE_ROW;
-use crate::rows::row_buffer::PartitionBuffer;
+use crate::rows::row_buffer::{Archiver, PartitionBuffer};
 
 /// An idle source saves a checkpoint only after this many save intervals: about once a minute.
 const IDLE_SAVE_FACTOR: i64 = 60;
@@ -84,7 +85,7 @@ pub struct LogFollower {
     direct_until_ms: i64,
     /// A cut was lost, since its old rows, cascades or joins are not known. Nothing later may be published: the next follower begins at the checkpoint.
     lost_cut: Option<BlockingError>,
-    /// They open the gaps of suspected tables, ahead of the next cut.
+    /// They open the gaps of suspected tables and of changed parts, ahead of the next cut.
     openings: Vec<OutgoingBatch>,
 }
 
@@ -109,7 +110,7 @@ pub fn batch_cutter<'a>(
 
 pub fn followed_tables(parts: &CaptureParts) -> Vec<FollowedTable> {
     let followed = |captured: &CapturedTable| FollowedTable {
-        captured: captured.clone(),
+        captured: parts.followed(captured),
         buffer: parts.buffer(captured),
         reading: parts.known.get(&captured.table.name).reading.unwrap_or_default(),
         is_parked: parts.is_parked(captured),
@@ -136,9 +137,10 @@ impl LogFollower {
         let from = |table: usize| if keep_early_changes[table] { at.position } else { at.position.max(since[table]) };
         let from: Vec<Position> = (0..since.len()).map(from).collect();
         let of = StreamIncarnation { generations: &checkpoint.generations, incarnation: checkpoint.incarnation };
-        let openings = |captured| SuspectedTable { parts, captured, followed: checkpoint }.openings();
-        let openings = parts.tables.iter().flat_map(openings).collect();
+        let mut openings = Vec::new();
         for captured in &parts.tables {
+            openings.extend(SuspectedTable { parts, captured, followed: checkpoint }.openings());
+            openings.extend(part_reading_service::openings(parts, captured, checkpoint));
             parts.known.suspicions(&captured.table.name, TableSuspicions::on_new_follower);
         }
         for (table, saved) in &at.readings {
@@ -210,7 +212,8 @@ impl LogFollower {
         if self.lost_cut.is_some() {
             return;
         }
-        let CutChanges { to, is_commit, rows, deletes, changes, notable, have_tables_changed, .. } = changed;
+        let CutChanges { to, is_commit, rows, deletes, delete_times, changes, notable, have_tables_changed, .. } =
+            changed;
         self.unreadable = notable.unreadable.or(self.unreadable.take());
         self.unreported_changes += changes;
         if changes > 0 {
@@ -224,7 +227,8 @@ impl LogFollower {
             );
             parts.known.change(&table, |table| table.difference = Some((now_ms, what)));
         }
-        let mut cut = GrowingCut { rows, deletes, have_tables_changed, ..GrowingCut::default() };
+        let delete_times = delete_times.into();
+        let mut cut = GrowingCut { rows, deletes, delete_times, have_tables_changed, ..GrowingCut::default() };
         let completed = self.complete(parts, &mut cut, is_commit, all).await;
         self.lost_cut = completed.clone().err();
         let (Ok(can_save), GrowingCut { rows, unreadable, .. }) = (completed, cut) else { return };
@@ -236,7 +240,7 @@ impl LogFollower {
             self.joins.add_candidate(parts, to);
             self.acks.add_candidate(CheckpointCandidate { to, at_ms, resume, mq_from });
         }
-        self.open_gaps_of_suspicions(parts).await;
+        self.publish_openings(parts).await;
         for batch in outgoing {
             self.publish(parts, batch).await;
         }
@@ -247,6 +251,7 @@ impl LogFollower {
 
     /// Gives its changes their old rows, and passes them to the readings beside the log.
     async fn share_cut(&mut self, parts: &CaptureParts, cut: &mut CutChanges) -> Result<(), BlockingError> {
+        part_reading_service::check_readable(parts, cut)?;
         self.joins.restore_old_rows(parts, cut).await?;
         parts.beside.pass_on(std::mem::replace(&mut self.cut_to, cut.to), cut, |name| parts.index_of(name));
         if cut.is_commit { self.joins.take_filled(parts, cut.to).await } else { Ok(()) }
@@ -270,7 +275,7 @@ impl LogFollower {
         for table in &cut.lacking_partition {
             self.suspect(parts, &parts.tables[*table], SuspicionCause::PassingPartition, None, None);
         }
-        for (captured, rows) in parts.tables.iter().zip(&cut.rows) {
+        for (captured, rows) in parts.tables.iter().zip(&cut.rows).filter(|(it, _)| !parts.is_joined(it)) {
             self.note_old_inserts(parts, captured, rows, place);
         }
         // Labels are noted as rows are read, so also beyond the cut.
@@ -319,7 +324,7 @@ impl LogFollower {
     }
 
     /// Waits for mq, since later batches overtake one that is retried. The direct path keeps their order.
-    async fn open_gaps_of_suspicions(&mut self, parts: &CaptureParts) {
+    async fn publish_openings(&mut self, parts: &CaptureParts) {
         if self.openings.is_empty() {
             return;
         }
@@ -366,6 +371,15 @@ impl LogFollower {
                     .map_err(|error| join_failure(parts, child, &error))?;
             } else {
                 cascades.complete(child, cut).await?;
+            }
+        }
+        let place = Some(LogPlace::of(self.cut_to));
+        for (captured, rows) in parts.tables.iter().zip(&mut cut.rows) {
+            if parts.archiver(captured) == Archiver::Join {
+                if !captured.table.inherits() {
+                    cut.delete_times.spare(&captured.table, rows);
+                }
+                self.note_old_inserts(parts, captured, rows, place);
             }
         }
         self.joins.end_cut(parts, is_commit, is_last).await

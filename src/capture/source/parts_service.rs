@@ -33,9 +33,9 @@ use crate::join::erased_owners::ErasedOwners;
 use crate::kept::layout::RowKey;
 use crate::log_owner::LogOwner;
 use crate::position::LogPlace;
-use crate::rows::captured_table::CapturedTable;
+use crate::rows::captured_table::{CapturedTable, SchemaChoice};
 use crate::rows::notable::UNREADABLE_ROW;
-use crate::rows::row_buffer::RowBuffer;
+use crate::rows::row_buffer::{Archiver, RowBuffer};
 use crate::settings::Settings;
 use crate::source_settings::SourceSettings;
 
@@ -85,6 +85,22 @@ impl CaptureParts {
         RowBuffer::new(captured.unjoined(), partitions, self.zone(captured))
             .of_source(&self.source.name)
             .with_zero_dates(captured.zero_dates)
+            .with_archiver(self.archiver(captured))
+    }
+
+    pub fn archiver(&self, captured: &CapturedTable) -> Archiver {
+        let archives_joined = |it: &CapturedTable| it.table.history.archives() && self.is_joined(it);
+        match () {
+            () if archives_joined(captured) => Archiver::Join,
+            () if self.tables.iter().any(archives_joined) => Archiver::BufferBesideJoin,
+            () => Archiver::Buffer,
+        }
+    }
+
+    /// Without the tenants that are parked.
+    pub fn followed(&self, captured: &CapturedTable) -> CapturedTable {
+        let parked = self.known.get(&captured.table.name).part().map(|part| part.parked.clone());
+        captured.with_schemas(parked.map_or(SchemaChoice::All, SchemaChoice::Except))
     }
 
     pub fn index_of(&self, table: &str) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! Reads a table beside the running log: all its rows, or those that differ from what is counted. `checkpoint/pending` has the rules.
 //!
 //! Invariant: an attempt that fails needs no repair, and stops no other table. The next one takes back what was published after the
-//! saved progress, or compares whatever is counted.
+//! saved progress, or compares whatever is counted from there on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,16 +22,19 @@ use super::chunked_snapshot_service::{ChunkConsumer, ChunkedSnapshot, ChunkedTab
 use super::counted_at_service::CountedAt;
 use super::filling_service::IndexFilling;
 use super::fitness_service::cannot_be_read;
-use super::known_tables::ReadingProgress;
+use super::known_tables::{KnownTable, ReadingProgress};
+use super::part_reading_service::PartReader;
 use super::parts_service::{CaptureParts, CaptureReport, note_fetched};
 use super::reading_stream_service::ReadingStream;
 use super::retraction_service::mq_ends;
+use super::segment_service::{ComparedSegment, SegmentEnd};
 use crate::blocking_error::{SnapshotFailure, WorkError};
-use crate::checkpoint::pending::{ChunkProgress, PendingReading, PendingStage, READING_END};
+use crate::checkpoint::pending::{ChunkProgress, ComparedSoFar, PendingReading, PendingStage, READING_END};
 use crate::checkpoint::retraction::{CLOSING_SPAN, OPENING_SPAN};
 use crate::checkpoint::suspicions::TableSuspicions;
 use crate::checkpoint::{Checkpoint, TableGeneration};
 use crate::chunks::chunk_buffer::ChunkRows;
+use crate::chunks::key_bound::KeyBound;
 use crate::compare::compared_rows::ComparedSide;
 use crate::compare::comparison_service::TableComparison;
 use crate::interface::{ChangeSource, Work};
@@ -61,11 +64,12 @@ impl PendingReadings {
     /// Starts those that do not run.
     pub fn start(&mut self, parts: &CaptureParts, source: impl Fn() -> ReadingSource) {
         self.0.retain(|_, task| task.try_join_next().is_none());
-        let waiting = parts.known.each(|table| table.pending().filter(|_| table.wants_reading.is_none()).cloned());
+        let is_replaced = |table: &KnownTable| table.wants_reading.is_some() || table.wants_part.is_some();
+        let waiting = parts.known.each(|table| table.pending().filter(|_| !is_replaced(table)).cloned());
         for captured in &parts.tables {
             let Some(pending) = waiting.get(&*captured.table.name) else { continue };
             self.0.entry(captured.table.name.clone()).or_insert_with(|| {
-                let reader = TableReader { of: source(), captured: captured.clone() };
+                let reader = PendingReader { of: source(), captured: parts.followed(captured) };
                 JoinSet::from_iter([reader.run(pending.clone())])
             });
         }
@@ -78,14 +82,14 @@ impl PendingReadings {
     }
 }
 
-struct TableReader {
+pub struct PendingReader {
     of: ReadingSource,
     captured: CapturedTable,
 }
 
 /// Shows how far an attempt has come.
 struct ProgressMeter<'a> {
-    reader: &'a TableReader,
+    reader: &'a PendingReader,
     begun: Instant,
     first_rows: u64,
     rows: u64,
@@ -93,14 +97,14 @@ struct ProgressMeter<'a> {
     worked: Duration,
 }
 
-impl TableReader {
+impl PendingReader {
     fn name(&self) -> &str {
         &self.captured.table.name
     }
 
-    fn chunked(&self) -> ChunkedTable<'_> {
+    pub fn chunked(&self) -> ChunkedTable<'_> {
         let ReadingSource { parts, source, followed, .. } = &self.of;
-        ChunkedTable { parts, source: &**source, captured: &self.captured, server: &followed.server }
+        ChunkedTable { parts, source: &**source, captured: &self.captured, server: &followed.server, part: None }
     }
 
     fn stream(&self, from: Position) -> ReadingStream {
@@ -121,6 +125,9 @@ impl TableReader {
             let reason = match self.attempt(&mut pending, std::mem::take(&mut rest).min(LONGEST_REST)).await {
                 Ok(()) => return,
                 Err(SnapshotFailure::Work(error)) if !self.needs_new_reading(&error).await => error.to_text(),
+                Err(SnapshotFailure::Work(WorkError::Blocked(error))) => {
+                    return parts.known.change(table, |table| table.wants_part = Some(error.to_string()));
+                }
                 Err(failure) => {
                     return parts.known.change(table, |table| table.wants_reading = Some(failure.to_string()));
                 }
@@ -145,30 +152,43 @@ impl TableReader {
             || matches!(error, WorkError::Blocked(_)) && cannot_be_read(parts, &**source, &self.captured).await
     }
 
-    async fn attempt(&self, pending: &mut PendingReading, mut rest: Duration) -> Result<(), SnapshotFailure> {
-        if pending.is_filling {
-            sleep(std::mem::take(&mut rest)).await;
-            self.fill_index(pending).await?;
-        }
-        match pending.stage.clone() {
-            PendingStage::Publishing(progress) => self.publish_all(pending, progress, rest).await?,
-            PendingStage::Comparing { replaced, log_from, .. } => {
-                sleep(rest).await;
-                self.publish_difference(pending, replaced, log_from).await?;
-            }
-            PendingStage::Closing => {}
-        }
-        pending.stage = PendingStage::Closing;
-        self.save(pending, Position::ZERO).await?;
-        let mut stream = self.stream(READING_END);
-        stream.cover(Span::new(pending.published_to, READING_END), 0).await;
-        stream.cover(CLOSING_SPAN, 0).await;
+    async fn attempt(&self, pending: &mut PendingReading, rest: Duration) -> Result<(), SnapshotFailure> {
+        self.read_whole(pending, rest).await?;
+        PartReader { reader: self, of: &self.of, captured: &self.captured }.read(pending).await?;
         let ReadingSource { parts, .. } = &self.of;
         parts
             .known
             .change(self.name(), |table| table.end_reading(pending, self.captured.table.history.captured_from()));
         parts.beside.request_save();
         info!(source = parts.source.name, table = self.name(), "the table is read");
+        Ok(())
+    }
+
+    async fn read_whole(&self, pending: &mut PendingReading, mut rest: Duration) -> Result<(), SnapshotFailure> {
+        if pending.is_filling {
+            sleep(std::mem::take(&mut rest)).await;
+            self.fill_index(pending).await?;
+        }
+        match pending.stage.clone() {
+            PendingStage::Publishing(progress) => self.publish_all(pending, progress, rest).await?,
+            PendingStage::Comparing { replaced, log_from, mut done, .. } => {
+                sleep(rest).await;
+                let _turn = self.of.parts.beside.reading_turns.acquire().await;
+                while self.publish_difference(pending, replaced, log_from, &mut done).await? {
+                    if let PendingStage::Comparing { done: saved, .. } = &mut pending.stage {
+                        saved.clone_from(&done);
+                    }
+                }
+            }
+            PendingStage::Closing => {}
+            PendingStage::Closed => return Ok(()),
+        }
+        pending.stage = PendingStage::Closing;
+        self.save(pending, Position::ZERO).await?;
+        let mut stream = self.stream(READING_END);
+        stream.cover(Span::new(pending.published_to, READING_END), 0).await;
+        stream.cover(CLOSING_SPAN, 0).await;
+        pending.stage = PendingStage::Closed;
         Ok(())
     }
 
@@ -201,7 +221,7 @@ impl TableReader {
     }
 
     /// Waits until a checkpoint from this position on has it.
-    async fn save(&self, pending: &PendingReading, from: Position) -> Result<(), WorkError> {
+    pub async fn save(&self, pending: &PendingReading, from: Position) -> Result<(), WorkError> {
         let beside = &self.of.parts.beside;
         let begun = timer_instant();
         while begun.elapsed() < COUNTING_WAIT {
@@ -242,38 +262,45 @@ impl TableReader {
         let mut snapshot = ChunkedSnapshot::resume(self.chunked(), &mut published, tap, &id, progress, cut_off).await?;
         snapshot.idle(sleep(rest)).await?;
         let _turn = snapshot.idle(parts.beside.reading_turns.acquire()).await?;
-        let labels = snapshot.read().await?;
+        let labels = snapshot.read(&|_, _| false).await?.labels;
         parts.known.change(self.name(), |table| table.confirm_labels(labels));
         published.pending.published_to = published.stream.settle().await;
         Ok(())
     }
 
+    /// That of the segment which follows what is `done`. Is another one needed?
     async fn publish_difference(
         &self,
         pending: &mut PendingReading,
         replaced: TableGeneration,
         log_from: Position,
-    ) -> Result<(), SnapshotFailure> {
+        done: &mut Option<ComparedSoFar>,
+    ) -> Result<bool, SnapshotFailure> {
         let parts = &self.of.parts;
         let table = self.name();
-        let _turn = parts.beside.reading_turns.acquire().await;
         let (mut stream, sealed) = self.begin_attempt(pending).await?;
         if pending.attempt > 1 {
             parts.known.suspicions(table, |it| it.inserts.note_broken_reading());
         }
-        let (comparison, start) = match self.counted_rows(&stream, replaced, sealed, log_from).await {
+        let (begun, next) = (timer_instant(), done.as_ref().map(|done| &done.next));
+        let (comparison, start) = match self.counted_rows(&stream, replaced, sealed, log_from, next).await {
             Err(SnapshotFailure::Work(error)) => {
                 by_difference_service::do_without_counted_rows(parts, &self.captured, error.clone())?;
                 return Err(error.into());
             }
             counted => counted?,
         };
-        let position = start.taken_back_to;
-        let tap = self.chunked().tap(start.taken_back_to);
-        let mut compared = ComparedChunks { meter: self.meter(0), comparison: &comparison };
-        let labels =
-            ChunkedSnapshot::resume(self.chunked(), &mut compared, tap, stream.id(), start, None).await?.read().await?;
-        parts.known.change(table, |table| table.confirm_labels(labels));
+        let (position, took) = (start.taken_back_to, Some(begun.elapsed()));
+        let mut compared = self.compared_chunks(&comparison, done.as_ref().map_or(0, |done| done.rows));
+        let segment = ComparedSegment { table: self.chunked(), comparison: &comparison, id: stream.id(), start, took };
+        let next = match segment.add_database(&mut compared).await? {
+            SegmentEnd::Table => None,
+            SegmentEnd::Key(next) => Some(next),
+            SegmentEnd::Unusable => {
+                *done = None;
+                return Ok(true);
+            }
+        };
         if self.captured.table.history.archives() {
             // Otherwise a replay after a crash could bring an old insert again, which would replace a second archived row.
             self.save(pending, position).await?;
@@ -281,7 +308,13 @@ impl TableReader {
         stream.publish_difference(&comparison).await?;
         pending.published_to = stream.settle().await;
         parts.known.suspicions(table, TableSuspicions::settle_by_reading);
-        Ok(())
+        *done = next.map(|next| ComparedSoFar { next, rows: compared.meter.rows });
+        Ok(done.is_some())
+    }
+
+    /// `rows`: those that were compared before.
+    pub fn compared_chunks<'a>(&'a self, comparison: &'a TableComparison, rows: u64) -> ComparedChunks<'a> {
+        ComparedChunks { meter: self.meter(rows), comparison }
     }
 
     /// Seals the earlier streams, and begins a comparison with what is counted at the position that it gives.
@@ -291,6 +324,7 @@ impl TableReader {
         replaced: TableGeneration,
         sealed: Span,
         log_from: Position,
+        from_key: Option<&KeyBound>,
     ) -> Result<(TableComparison, ChunkProgress), SnapshotFailure> {
         let ReadingSource { parts, followed, .. } = &self.of;
         let captured = &self.captured;
@@ -299,7 +333,7 @@ impl TableReader {
         earlier.seal(counted).await?;
         let first_day = by_difference_service::first_compared_day(parts, counted, captured).await?;
         parts.known.suspicions(self.name(), |it| it.inserts.begin_comparison());
-        let start = self.chunked().start(log_from).await?;
+        let start = ChunkProgress { next: from_key.cloned(), ..self.chunked().start(log_from).await? };
         let id = stream.id().clone();
         let position = start.taken_back_to;
         let mq_from = &start.mq_from[..];
@@ -309,12 +343,15 @@ impl TableReader {
                     progress.admit(Span::new(OPENING_SPAN.from, sealed.to)) == NewPart::None
                         && progress.gaps().all(|gap| gap.to <= READING_END)
                 }
-                false => progress.beyond().is_empty() || SuspicionCause::of(source).is_some(),
+                false => {
+                    progress.beyond().is_empty() || SuspicionCause::of(source).is_some() || earlier.is_of_parts(source)
+                }
             };
             earlier.are_sealed(found) && found.sources.iter().all(has_all)
         };
-        let at = CountedAt { parts, counted, captured, id, position, mq_from, first_day };
+        let at = CountedAt { parts, counted, captured, id, position, mq_from, first_day, part: None };
         let comparison = counted.comparison(&captured.table)?;
+        comparison.begin_at(from_key);
         if at.add(&comparison, is_whole).await?.is_none() {
             return Err(SnapshotFailure::LostProgress("some of its changes were never counted".into()));
         }
@@ -372,7 +409,7 @@ impl ChunkConsumer for PublishedChunks<'_> {
     }
 }
 
-struct ComparedChunks<'a> {
+pub struct ComparedChunks<'a> {
     meter: ProgressMeter<'a>,
     comparison: &'a TableComparison,
 }

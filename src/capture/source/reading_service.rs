@@ -3,6 +3,8 @@
 //! Invariant: rows that were read survive a lost connection. Before a source stops at an error, everything before the
 //! error is published and saved.
 
+use std::collections::BTreeMap;
+
 use holdfast_runtime::clock::instant;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -181,12 +183,16 @@ impl SourceWorker {
 
     /// Fails if tables are to be read again, and that may begin.
     fn check_wanted_readings(&self) -> Result<(), BlockingError> {
-        let wanted = self.parts.known.each(|table| table.wants_reading.clone());
-        match wanted.values().next().filter(|_| self.parts.clock.now_ms() >= self.refresh_after_ms) {
-            Some(reason) => {
-                Err(BlockingError::read_again(wanted.keys().map(|table| table.as_str().into()).collect(), reason))
-            }
-            None => Ok(()),
+        if self.parts.clock.now_ms() < self.refresh_after_ms {
+            return Ok(());
+        }
+        let names = |wanted: &BTreeMap<String, String>| wanted.keys().map(|table| table.as_str().into()).collect();
+        let whole = self.parts.known.each(|table| table.wants_reading.clone());
+        let in_part = self.parts.known.each(|table| table.wants_part.clone());
+        match (whole.values().next(), in_part.values().next()) {
+            (Some(reason), _) => Err(BlockingError::read_again(names(&whole), reason)),
+            (None, Some(reason)) => Err(BlockingError::read_parts_again(names(&in_part), reason, Vec::new())),
+            (None, None) => Ok(()),
         }
     }
 }

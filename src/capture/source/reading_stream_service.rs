@@ -16,8 +16,8 @@ use super::publishing_service::BatchPublisher;
 use super::retraction_service::{StreamIncarnation, partitions};
 use super::suspicion_service::SuspectedTable;
 use crate::blocking_error::WorkError;
-use crate::checkpoint::Checkpoint;
 use crate::checkpoint::suspicions::TableSuspicions;
+use crate::checkpoint::{Checkpoint, part_id};
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::difference;
 use crate::rows::batch_cutter::BatchCutter;
@@ -46,6 +46,13 @@ impl ReadingStream {
             followed: followed.clone(),
             last: from,
         }
+    }
+
+    /// As `new`, in the stream of the table's parts.
+    pub fn of_part(parts: &CaptureParts, followed: &Checkpoint, captured: &CapturedTable, from: Position) -> Self {
+        let stream = (part_id(&parts.source.name, captured, followed), captured.table.clone(), from);
+        let cutter = BatchCutter::new(vec![stream], parts.partitions, parts.settings.heartbeat.as_i64());
+        Self { cutter, ..Self::new(parts, followed, captured, from) }
     }
 
     pub fn id(&self) -> &SourceId {

@@ -151,6 +151,7 @@ impl RowPublishing {
                     replaced,
                     log_from: position,
                     keeps_early_changes: early_from.is_some(),
+                    done: None,
                 }),
                 ReadingWay::Anew | ReadingWay::ByDifference => {
                     stream.cover(CLOSING_SPAN, at_ms).await;

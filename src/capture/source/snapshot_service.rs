@@ -10,7 +10,6 @@
 //! whole.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use holdfast_model::position::{Position, Span};
 use holdfast_runtime::clock::timer_instant;
@@ -37,12 +36,11 @@ use crate::interface::{SnapshotPurpose, SourceSession};
 use crate::kept;
 use crate::position::without_time;
 use crate::rows::captured_table::CapturedTable;
+use crate::rows::row_buffer::Archiver;
 
 /// After tables were read again from one snapshot, this many times as long has to pass before the next time, so that statements that repeat do
 /// not keep the database busy.
 const REFRESH_PAUSES: i64 = 3;
-/// Partitions remember each reading's id permanently, so statements that repeat within this time share one.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Publishes the existing rows, if the source wants that, and continues with the log.
 pub async fn snapshot(worker: &mut SourceWorker) -> Result<SourceWork, WorkError> {
@@ -86,6 +84,7 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
                     TableReading {
                         rules,
                         was_read: true,
+                        archives_joined: parts.archiver(captured) == Archiver::Join,
                         agreed_ms,
                         cascade,
                         watched,
@@ -143,7 +142,7 @@ async fn continue_in_log(
 }
 
 /// Can the log be followed from the checkpoint?
-async fn has_same_log(
+pub async fn has_same_log(
     parts: &CaptureParts,
     session: &mut dyn SourceSession,
     checkpoint: &Checkpoint,
@@ -162,7 +161,7 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
     let (Stage::Log(mut log) | Stage::FailingOver { mut log, .. }) = checkpoint.stage.clone() else {
         return Ok(SourceWork::LoadCheckpoint);
     };
-    let Refresh { tables, reason, skips_log } = refresh;
+    let Refresh { tables, reason, skips_log, .. } = refresh;
     let parts = worker.parts.clone();
     let named = with_relatives(&parts.tables, |captured| tables.contains(&captured.table.name));
     if parts.clock.now_ms() < worker.refresh_after_ms && named.iter().any(|captured| parts.needs_snapshot(captured)) {
@@ -170,9 +169,7 @@ pub async fn refresh(worker: &mut SourceWorker, refresh: Refresh) -> Result<Sour
             "tables were read again just now; they wait to be read once more: {reason}"
         )));
     }
-    if let Some(last) = worker.refreshed_at {
-        tokio::time::sleep_until(last + REFRESH_INTERVAL).await;
-    }
+    worker.await_turn_to_refresh().await;
     worker.refreshed_at = Some(timer_instant());
     let begun_ms = parts.clock.now_ms();
     let mut session = worker.source.connect().await?;
@@ -245,20 +242,25 @@ fn with_relatives(all: &[CapturedTable], is_named: impl Fn(&CapturedTable) -> bo
 /// Marks these tables, so that whoever goes on after a crash reads them in any case.
 fn unread(parts: &CaptureParts, tables: &[CapturedTable]) -> Resume {
     let mut all = Vec::new();
+    let ordered = with_relatives(tables, |captured| parts.known.get(&captured.table.name).is_reading_ordered);
     for captured in tables {
+        let is_with_ordered = parts.is_joined(captured) && ordered.contains(captured);
         parts.known.change(&captured.table.name, |table| {
-            let is_ordered = std::mem::take(&mut table.is_reading_ordered);
-            (table.progress, table.reading_failure) = (None, None);
+            let is_ordered = std::mem::take(&mut table.is_reading_ordered) || is_with_ordered;
+            (table.progress, table.reading_failure, table.tenant_trouble) = (None, None, None);
             if is_ordered {
                 table.reads_after_ms = 0;
             }
             if let Some(reading) = &mut table.reading {
-                reading.pending = None;
+                (reading.pending, reading.verified) = (None, None);
                 if reading.rules.take().is_none() {
                     reading.suspicions.inserts.note_broken_reading();
                 }
                 if is_ordered || !captured.table.history.archives() {
                     reading.suspicions.accept_ambiguity();
+                } else if reading.archives_joined {
+                    // A join skips the log up to its snapshot.
+                    reading.suspicions.skipped.add_of_any_time();
                 }
             }
             all.extend(table.defined.iter().map(|it| DefinedTable { since: Position::LAST, ..it.clone() }));

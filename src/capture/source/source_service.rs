@@ -19,7 +19,7 @@ use super::lost_log_service::LostLog;
 use super::parts_service::{CaptureParts, CaptureReport, tier_failure};
 use super::pending_reading_service::PendingReadings;
 use super::state::{Effect, Input, Skipped, SourceMachine, SourceState, SourceWork, skippable};
-use super::{server_failover_service, snapshot_service};
+use super::{changed_part_service, server_failover_service, snapshot_service};
 use crate::blocking_error::{BlockingError, BlockingErrorKind, WorkError};
 use crate::checkpoint::{Checkpoint, Stage, TableReadings};
 use crate::interface::ChangeSource;
@@ -63,6 +63,8 @@ pub struct SourceWorker {
 /// another client uses our `server_id`.
 const MAX_ID_CONFLICTS: u32 = 5;
 const ID_CONFLICT_WINDOW_MS: i64 = 60_000;
+/// Partitions remember each reading's id permanently, and the log stands still while one begins.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the source, and restarts it after a panic: the database driver may panic at bytes that it does not expect.
 pub async fn supervise(
@@ -233,8 +235,9 @@ fn report_state(parts: &CaptureParts, report: &watch::Sender<CaptureReport>, sta
 
 impl SourceWorker {
     async fn work(&mut self, work: SourceWork) -> Result<SourceWork, WorkError> {
-        if work == SourceWork::Refresh && self.parts.tables.iter().any(|it| it.table.history.archives()) {
-            // No reading has the rows that were purged, and their last changes may not be readable with its definitions.
+        // No reading has the rows that were purged, and their last changes may not be readable with its definitions.
+        let archives = self.parts.tables.iter().any(|it| it.table.history.archives());
+        if work == SourceWork::Refresh && (archives || changed_part_service::may_be_enough(self)) {
             let _ = tokio::time::timeout(self.parts.settings.answer.duration(), self.settle_blocked()).await;
         }
         if !matches!(work, SourceWork::Skip(_)) {
@@ -249,9 +252,7 @@ impl SourceWorker {
             SourceWork::LoadCheckpoint => self.load_checkpoint().await,
             SourceWork::Snapshot => snapshot_service::snapshot(self).await,
             SourceWork::Refresh => match self.refresh.take() {
-                Some(refresh) => {
-                    snapshot_service::refresh(self, refresh).await.inspect_err(|_| self.refreshed_for = None)
-                }
+                Some(refresh) => self.read_again(refresh).await.inspect_err(|_| self.refreshed_for = None),
                 None => Ok(SourceWork::LoadCheckpoint),
             },
             SourceWork::Follow => self.follow().await,
@@ -266,6 +267,7 @@ impl SourceWorker {
                 kind: BlockingErrorKind::Refresh { mut tables },
                 reason,
                 place,
+                changed_relations,
                 ..
             })) => {
                 // A table that is gone has no place from which on the log counts. Only a reading of all gets past that one.
@@ -274,7 +276,7 @@ impl SourceWorker {
                     tables = self.parts.tables.iter().map(|captured| captured.table.name.clone()).collect();
                     skips_log = true;
                 }
-                self.refresh = Some(Refresh { tables, reason, skips_log });
+                self.refresh = Some(Refresh { tables, reason, skips_log, changed_relations });
                 Ok(SourceWork::Refresh)
             }
             Err(WorkError::Blocked(error)) => {
@@ -285,6 +287,20 @@ impl SourceWorker {
             }
             Err(WorkError::ServerIdConflict(reason)) => Err(self.server_id_conflict(reason).await),
             result => result,
+        }
+    }
+
+    async fn read_again(&mut self, mut refresh: Refresh) -> Result<SourceWork, WorkError> {
+        if changed_part_service::take_parts(self, &mut refresh).await? && refresh.tables.is_empty() {
+            return Ok(SourceWork::Follow);
+        }
+        snapshot_service::refresh(self, refresh).await
+    }
+
+    /// Statements that repeat within `REFRESH_INTERVAL` share one reading.
+    pub async fn await_turn_to_refresh(&mut self) {
+        if let Some(last) = self.refreshed_at {
+            tokio::time::sleep_until(last + REFRESH_INTERVAL).await;
         }
     }
 

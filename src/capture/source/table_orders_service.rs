@@ -27,7 +27,10 @@ pub fn call(parts: &CaptureParts, report: &CaptureReport, call: &SourceCall) -> 
         let verifies = matches!(call, SourceCall::Verify(_));
         for captured in ordered(parts, table.as_deref(), verifies).map_err(SourceCallError::Refused)? {
             parts.known.change(&captured.table.name, |table| match verifies {
-                true => table.wants_verification = true,
+                true => {
+                    table.wants_verification = true;
+                    table.verification_ordered_ms = parts.clock.now_ms();
+                }
                 false => {
                     table.wants_reading = Some("an operator has ordered it".into());
                     table.is_reading_ordered = true;
@@ -62,6 +65,7 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
         reading,
         trouble,
         reading_failure,
+        tenant_trouble,
         gap,
         stopped_connector,
         wants_reading,
@@ -71,7 +75,7 @@ fn state(parts: &CaptureParts, report: &CaptureReport, captured: &CapturedTable)
         ..
     } = parts.known.get(&captured.table.name);
     let reading = reading.unwrap_or_default();
-    let reason = trouble.or(reading_failure).or_else(|| report.reason.clone());
+    let reason = trouble.or(reading_failure).or(tenant_trouble).or_else(|| report.reason.clone());
     let activity = match () {
         () if reason.is_some() => TableActivity::Stopped,
         () if wants_reading.is_some() => TableActivity::Waiting,
@@ -98,7 +102,7 @@ pub fn rows_without_owner(parts: &CaptureParts) -> RowsWithoutOwner {
 }
 
 pub fn readings(parts: &CaptureParts) -> BTreeMap<String, ReadingProgress> {
-    let all = parts.known.each(|table| table.pending().map(|_| table.progress.unwrap_or_default()));
+    let all = parts.known.each(|table| table.is_being_read().then(|| table.progress.unwrap_or_default()));
     let named =
         |captured: &CapturedTable| Some((captured.table.present_name.to_string(), *all.get(&*captured.table.name)?));
     parts.tables.iter().filter_map(named).collect()
@@ -107,10 +111,10 @@ pub fn readings(parts: &CaptureParts) -> BTreeMap<String, ReadingProgress> {
 pub fn parked(parts: &CaptureParts) -> Option<String> {
     let parked = parts.known.each(|table| table.trouble.clone());
     let failing = parts.known.each(|table| table.reading_failure.clone());
-    let parked = parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}"));
-    let said = Vec::from_iter(
-        parked.chain(failing.iter().map(|(table, why)| format!("the reading of '{table}' is retried: {why}"))),
-    );
+    let tenants = parts.known.each(|table| table.tenant_trouble.clone());
+    let mut said = Vec::from_iter(parked.iter().map(|(table, why)| format!("'{table}' is not captured: {why}")));
+    said.extend(failing.iter().map(|(table, why)| format!("the reading of '{table}' is retried: {why}")));
+    said.extend(tenants.iter().map(|(table, why)| format!("'{table}' goes on without some tenants: {why}")));
     (!said.is_empty()).then(|| format!("{}. The other tables continue", said.join("; ")))
 }
 

@@ -15,26 +15,28 @@ use holdfast_model::position::{Position, Span};
 use holdfast_model::schema::Table;
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_rpc::source_table::Verification;
-use holdfast_runtime::clock::instant;
+use holdfast_runtime::clock::{instant, timer_instant};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::archiving_time_service::archiving_time_us;
 use super::by_difference_service::{COUNTING_WAIT, SEPARATE_PUSHED_ROWS, empty_batch, progress};
-use super::chunked_snapshot_service::{ChunkedSnapshot, ChunkedTable};
+use super::chunked_snapshot_service::ChunkedTable;
 use super::counted_at_service::CountedAt;
 use super::fitness_service::{self, hidden_table};
 use super::known_tables::KnownTable;
 use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
 use super::retraction_service::{mq_ends, partitions};
+use super::segment_service::{ComparedSegment, SegmentEnd};
 use super::snapshot_rows_service::SnapshotRows;
 use super::suspicion_service::{SuspectedTable, has_all_rows};
 use super::verified_snapshot_service::VerifiedSnapshot;
 use crate::blocking_error::{SnapshotFailure, WorkError};
 use crate::checkpoint::pending::ChunkProgress;
 use crate::checkpoint::suspicions::TableSuspicions;
-use crate::checkpoint::{Checkpoint, correction_id, source_id};
+use crate::checkpoint::{Checkpoint, VerifiedSoFar, correction_id, source_id};
+use crate::chunks::key_bound::KeyBound;
 use crate::compare::archiving_rule::ArchivingRule;
 use crate::compare::comparison_service::TableComparison;
 use crate::compare::counted_service::CountedSide;
@@ -65,6 +67,8 @@ struct VerifiedSides {
     comparison: TableComparison,
     /// By partition, the position of its last correction.
     corrected: Vec<Position>,
+    /// `None`: the segment begins at the first key.
+    from: Option<KeyBound>,
 }
 
 impl TableWatcher {
@@ -129,7 +133,10 @@ impl TableWatcher {
             };
             let is_its_time =
                 every_ms > 0 && now_ms >= due_ms || table.is_suspected() && now_ms >= table.rests_until_ms;
-            let is_wanted = table.wants_verification || is_its_time && self.parts.can_verify();
+            // One that has failed waits for its time.
+            let was_cut_off =
+                table.verified_so_far().is_some() && table.verification.as_ref().is_none_or(|it| it.error.is_none());
+            let is_wanted = table.wants_verification || (is_its_time || was_cut_off) && self.parts.can_verify();
             is_due = is_wanted && table.trouble.is_none() && table.wants_reading.is_none() && table.pending().is_none();
         });
         is_due
@@ -139,7 +146,11 @@ impl TableWatcher {
         let (known, name, source) = (&self.parts.known, &*captured.table.name, &self.parts.source.name);
         known.change(name, |table| (table.wants_verification, table.is_verifying) = (false, true));
         let mut found = Verification { began_ms: self.parts.clock.now_ms(), ..Verification::default() };
-        let outcome = self.compare_and_clear(captured, &mut found).await;
+        let so_far = known.get(name).verified_so_far().cloned();
+        if let Some(VerifiedSoFar { began_ms, rows, missing, surplus, .. }) = so_far {
+            found = Verification { began_ms, rows, missing, surplus, ..found };
+        }
+        let outcome = self.compare_and_clear(captured, so_far.map(|it| it.next), &mut found).await;
         found.ended_ms = self.parts.clock.now_ms();
         found.error = outcome.as_ref().err().map(WorkError::to_text);
         found.is_read_again = matches!(outcome, Ok(Some(_)));
@@ -191,6 +202,7 @@ impl TableWatcher {
     async fn compare_and_clear(
         &self,
         captured: &CapturedTable,
+        from: Option<KeyBound>,
         found: &mut Verification,
     ) -> Result<Option<String>, WorkError> {
         let open = self.parts.known.suspicions(&captured.table.name, TableSuspicions::begin_verification);
@@ -198,7 +210,9 @@ impl TableWatcher {
             return Ok(Some("it is in doubt, and the cluster keeps no rows to compare".into()));
         }
         let causes_end = open.iter().filter_map(|(_, open)| open.place).max();
-        let reason = self.compare(captured, causes_end, found).await?;
+        // The earlier segments may be from before a cause.
+        let reason = self.compare(captured, causes_end, from.filter(|_| open.is_empty()), found).await?;
+        self.note_progress(captured, None, found);
         if reason.is_none() {
             self.parts.known.suspicions(&captured.table.name, |it| it.inserts.settle());
             for (cause, open) in open {
@@ -226,48 +240,77 @@ impl TableWatcher {
         &self,
         captured: &CapturedTable,
         causes_end: Option<LogPlace>,
+        mut from: Option<KeyBound>,
         found: &mut Verification,
     ) -> Result<Option<String>, WorkError> {
         let counted = self.counted()?;
-        let mut sides = VerifiedSides { comparison: counted.comparison(&captured.table)?, corrected: Vec::new() };
-        let is_whole = match self.parts.is_linked(captured) {
-            true => self.add_snapshot(captured, causes_end, &mut sides, &mut found.rows).await,
-            false => self.add_chunks(captured, causes_end, &mut sides, &mut found.rows).await,
-        };
-        match is_whole {
-            Ok(true) => self.correct((counted, &sides.comparison), captured, &sides.corrected, found).await,
-            Ok(false) => Ok(Some("some of its changes were never counted".into())),
-            Err(failure @ SnapshotFailure::OtherDefinition(_)) => {
-                self.open_gap(captured, &sides.corrected).await;
-                Ok(Some(failure.to_string()))
+        loop {
+            let mut sides =
+                VerifiedSides { comparison: counted.comparison(&captured.table)?, corrected: Vec::new(), from };
+            let end = match self.parts.is_linked(captured) {
+                true => self.add_snapshot(captured, causes_end, &mut sides, &mut found.rows).await,
+                false => self.add_chunks(captured, causes_end, &mut sides, &mut found.rows).await,
+            };
+            from = match end {
+                Ok(Some(SegmentEnd::Table)) => None,
+                Ok(Some(SegmentEnd::Key(next))) => Some(next),
+                Ok(Some(SegmentEnd::Unusable)) => {
+                    (from, found.rows) = (None, 0);
+                    self.note_progress(captured, None, found);
+                    continue;
+                }
+                Ok(None) => return Ok(Some("some of its changes were never counted".into())),
+                Err(failure @ SnapshotFailure::OtherDefinition(_)) => {
+                    self.open_gap(captured, &sides.corrected).await;
+                    return Ok(Some(failure.to_string()));
+                }
+                Err(SnapshotFailure::LostProgress(reason)) => {
+                    self.note_progress(captured, None, found);
+                    return Err(WorkError::Failed(reason));
+                }
+                Err(SnapshotFailure::Work(error)) => return Err(error),
+            };
+            let reason = self.correct((counted, &sides.comparison), captured, &sides.corrected, found).await?;
+            if reason.is_some() || from.is_none() {
+                return Ok(reason);
             }
-            Err(SnapshotFailure::LostProgress(reason)) => Err(WorkError::Failed(reason)),
-            Err(SnapshotFailure::Work(error)) => Err(error),
+            self.note_progress(captured, from.clone(), found);
         }
     }
 
-    /// Adds both sides. False: a partition has a gap that does not close.
+    /// `next`: where a later verification can go on.
+    fn note_progress(&self, captured: &CapturedTable, next: Option<KeyBound>, found: &Verification) {
+        let Verification { began_ms, rows, missing, surplus, .. } = *found;
+        let verified = next.map(|next| VerifiedSoFar { next, began_ms, rows, missing, surplus });
+        self.parts.known.change(&captured.table.name, |table| {
+            if let Some(reading) = table.reading.as_mut().filter(|reading| reading.verified != verified) {
+                reading.verified = verified;
+                self.parts.beside.request_save();
+            }
+        });
+    }
+
+    /// Adds both sides of a segment. `None`: a partition has a gap that does not close.
     async fn add_chunks(
         &self,
         captured: &CapturedTable,
         causes_end: Option<LogPlace>,
         sides: &mut VerifiedSides,
         rows: &mut u64,
-    ) -> Result<bool, SnapshotFailure> {
-        let parts = &self.parts;
-        let table = ChunkedTable { parts, source: &*self.source, captured, server: &self.followed.server };
+    ) -> Result<Option<SegmentEnd>, SnapshotFailure> {
+        let (parts, begun) = (&self.parts, timer_instant());
+        let table = ChunkedTable { parts, source: &*self.source, captured, server: &self.followed.server, part: None };
         // A table that was read again is ahead of the log for a while.
         let since = parts.known.get(&captured.table.name).defined.iter().map(|it| it.since).max();
         let start = table.start(causes_end.map(LogPlace::position).max(since).unwrap_or_default()).await?;
+        let start = ChunkProgress { next: sides.from.clone(), ..start };
+        sides.comparison.begin_at(start.next.as_ref());
         if !self.add_counted(captured, &start, sides).await? {
-            return Ok(false);
+            return Ok(None);
         }
-        let tap = table.tap(start.taken_back_to);
-        let mut consumer = VerifiedSnapshot::new(&sides.comparison, &parts.settings, rows);
-        let labels =
-            ChunkedSnapshot::resume(table, &mut consumer, tap, &self.id(captured), start, None).await?.read().await?;
-        parts.known.change(&captured.table.name, |table| table.confirm_labels(labels));
-        Ok(true)
+        let (comparison, took) = (&sides.comparison, Some(begun.elapsed()));
+        let segment = ComparedSegment { table, comparison, id: &self.id(captured), start, took };
+        segment.add_database(&mut VerifiedSnapshot::new(comparison, &parts.settings, rows)).await.map(Some)
     }
 
     /// As `add_chunks`, from one transaction.
@@ -277,7 +320,7 @@ impl TableWatcher {
         causes_end: Option<LogPlace>,
         sides: &mut VerifiedSides,
         rows: &mut u64,
-    ) -> Result<bool, SnapshotFailure> {
+    ) -> Result<Option<SegmentEnd>, SnapshotFailure> {
         let (parts, table) = (&self.parts, &captured.table);
         let mut session = self.source.connect().await?;
         if session.server() != self.followed.server {
@@ -299,7 +342,7 @@ impl TableWatcher {
             .add_counted(captured, &ChunkProgress::at(snapshot.place().idle_position(i64::MAX), mq_from), sides)
             .await?
         {
-            return Ok(false);
+            return Ok(None);
         }
         if let Some(name) = snapshot.differs_from(0, &parts.known.get(&table.name).defined).await? {
             return Err(SnapshotFailure::OtherDefinition(name));
@@ -309,7 +352,7 @@ impl TableWatcher {
         parts.known.change(&table.name, |table| table.confirm_labels(snapshot.confirmed_labels(0)));
         snapshot.end().await?;
         rows.join().await?;
-        Ok(true)
+        Ok(Some(SegmentEnd::Table))
     }
 
     /// Adds the partitions' rows as they were at the start. False: one has a gap that does not close.
@@ -327,6 +370,7 @@ impl TableWatcher {
             position: start.taken_back_to,
             mq_from: &start.mq_from,
             first_day: captured.table.history.captured_from(),
+            part: None,
         };
         let Some(all) = at.add(&sides.comparison, has_all_rows).await? else { return Ok(false) };
         let id = self.correction_id(captured);
@@ -452,7 +496,7 @@ impl TableWatcher {
 }
 
 impl Drop for TableWatcher {
-    /// A verification that is cut off begins again with the next follower.
+    /// A verification that is cut off goes on with the next follower.
     fn drop(&mut self) {
         for captured in &self.parts.tables {
             let again = |table: &mut KnownTable| table.wants_verification |= std::mem::take(&mut table.is_verifying);

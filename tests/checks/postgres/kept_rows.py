@@ -111,12 +111,12 @@ def the_index_is_filled_in_chunks_while_rows_change_and_move(shop: Shop) -> None
         shop.run("update orders set amount = amount + 1")
 
 
-@case(f"create table orders ({COLUMNS}, code text primary key default gen_random_uuid()); {ROWS} {PUBLISH}")
-def rows_with_a_key_of_texts_are_kept_from_one_snapshot(shop: Shop) -> None:
+@case(f"create table orders ({COLUMNS}, code numeric primary key default random()); {ROWS} {PUBLISH}")
+def rows_without_a_usable_key_are_kept_from_one_snapshot(shop: Shop) -> None:
     shop.columns["code"] = "text"
     shop.start()
     with shop.without_reread():
-        shop.run("update orders set code = 'other', amount = 5 where id = 1", "delete from orders where id = 2")
+        shop.run("update orders set code = 7, amount = 5 where id = 1", "delete from orders where id = 2")
 
 
 @case(PARTITIONS + PUBLISH)

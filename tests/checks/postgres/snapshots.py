@@ -229,3 +229,35 @@ def leaves_a_gap(name: str, *statements: str) -> None:
 leaves_a_gap("a truncate", "truncate orders")
 leaves_a_gap("a lost slot", "select pg_drop_replication_slot('holdfast_shop')")
 leaves_a_gap("a dropped publication", "drop publication holdfast", "delete from orders", PUBLISH)
+
+
+def keys_of_texts(name: str, declared: str, key: str, identity: str) -> None:
+    starts = "(array['a', 'B', 'Ä', 'z', '_', 'ch', chr(39), ' '])"
+    rows = (
+        f"select n, 1 + n % 3, 'paid', n, now(), '', {starts}[1 + n % 8] || n / 16 from generate_series(1000, 1400) n"
+    )
+    caseless = "create collation caseless (provider = icu, locale = 'und-u-ks-level1', deterministic = false);"
+    table = f"create table orders ({COLUMNS}, code {declared} default gen_random_uuid(), primary key ({key}));"
+
+    @case(
+        f"{caseless} {table} insert into orders {rows} on conflict do nothing; {identity} {PUBLISH}",
+        f"keys of texts are read in chunks {name}",
+    )
+    def steps(shop: Shop) -> None:
+        shop.columns["code"], shop.capture["batch_rows"] = "text", 2
+        barrier = shop.barrier()
+        with barrier.holding(after=CHUNK):
+            shop.launch()
+            for number in range(5):
+                shop.holdfast.until(f"chunk {number}", barrier.reached.is_set)
+                shop.run(f"update orders set amount = amount + 1 where id % 3 = {number % 3}")
+                shop.run(f"update orders set code = id || upper(code::text) where id % 41 = {number}")
+                barrier.hold(at=b"rollback", after=rb"from only.* order by")
+        shop.witness.splits_transactions = True
+        shop.agrees()
+        shop.holdfast.command("verify")
+
+
+keys_of_texts("by their language", 'text collate "cs-x-icu"', "code", full("orders"))
+keys_of_texts("though several are equal", "varchar(60) collate caseless", "code, at, id", full("orders"))
+keys_of_texts("with padding and kept rows", 'char(60) collate "en-x-icu"', "code", "")

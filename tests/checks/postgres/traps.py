@@ -25,6 +25,7 @@ THEMES = [
     "migrations",
     "outages",
     "tenants",
+    "parts",
     "kept_rows",
 ]
 

@@ -2,15 +2,18 @@
 //!
 //! Invariant: it keeps what the interface promises and no more, unless a bug is planted.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast::capture::binlog::column_mapping::ColumnMapping;
 use holdfast::capture::blocking_error::{BlockingError, WorkError};
 use holdfast::capture::cascade::rule::KeyActions;
+use holdfast::capture::checkpoint::pending::ChangedPart;
 use holdfast::capture::checkpoint::{DefinedTable, LogCheckpoint, Resume};
-use holdfast::capture::chunks::key_bound::{KeyPart, chunk_order};
+use holdfast::capture::chunks::key_bound::{DeclaredOrder, KeyBound, KeyCollation, KeyPart, chunk_order};
 use holdfast::capture::chunks::seen_changes::SeenCommits;
 use holdfast::capture::interface::*;
 use holdfast::capture::join::key_match::KeyMatch;
@@ -21,13 +24,17 @@ use holdfast::capture::position::LogPlace;
 use holdfast::capture::rows::captured_table::CapturedTable;
 use holdfast::capture::rows::cell::SourceCell;
 use holdfast::capture::rows::column_conversion::DeclaredColumn;
+use holdfast::capture::rows::rows_part::{PartTimes, RowsPart};
 use holdfast::capture::rows::table_names::{NameCase, TableName};
 use holdfast::model::position::Position;
 use holdfast::runtime::clock::Clock;
 use tokio::time::sleep;
 
 use super::ReadingBug;
-use super::database::{COLUMNS, Change, Database, ORDERS, Row, Rows, TABLES, commits_before, place};
+use super::database::{
+    COLUMNS, Change, DERIVED_COLUMNS, Database, ORDERS, Row, Rows, TABLES, commits_before, label, place, sort_key,
+    unix_seconds,
+};
 
 /// So a chunk has some dozen rows.
 const ROW_TIME: Duration = Duration::from_millis(10);
@@ -50,13 +57,40 @@ fn name_of(captured: &CapturedTable) -> TableName {
 }
 
 fn mapping(captured: &CapturedTable) -> ColumnMapping {
-    let column =
-        |name: &str| DeclaredColumn { name: name.into(), sql_type: "bigint".into(), ..DeclaredColumn::default() };
-    ColumnMapping::new(&captured.table, &name_of(captured), COLUMNS.map(column).to_vec().into()).unwrap()
+    let column = |name: &&str| match *name {
+        "label" => DeclaredColumn {
+            name: "label".into(),
+            sql_type: "text".into(),
+            charset: Some("utf8mb4".into()),
+            rules: None,
+        },
+        name => DeclaredColumn { name: name.into(), sql_type: "bigint".into(), ..DeclaredColumn::default() },
+    };
+    let columns = Vec::from_iter(COLUMNS.iter().chain(&DERIVED_COLUMNS).map(column));
+    ColumnMapping::new(&captured.table, &name_of(captured), columns.into()).unwrap()
 }
 
-fn cells(mapping: &ColumnMapping, row: Row) -> Vec<SourceCell<'static>> {
-    mapping.used.iter().map(|used| SourceCell::Int(row[used.index])).collect()
+fn cells(mapping: &ColumnMapping, [id, shop, amount]: Row) -> Vec<SourceCell<'static>> {
+    let [number, shop, value, at] = [id, shop, amount, unix_seconds(amount)].map(SourceCell::Int);
+    let all = [number, shop, value, SourceCell::Text(label(id)), at];
+    mapping.used.iter().map(|used| all[used.index]).collect()
+}
+
+/// In the order of the database's index.
+fn index_key(key: &KeyBound) -> Vec<(i64, String)> {
+    let part = |part: &KeyPart| match part {
+        KeyPart::Int(number) => (*number, String::new()),
+        KeyPart::Uuid(text) | KeyPart::Text(text) => (0, sort_key(text)),
+    };
+    key.values.iter().map(part).collect()
+}
+
+fn micros(amount: i64) -> i64 {
+    unix_seconds(amount) * 1_000_000
+}
+
+fn dropped_in(database: &Database, commits: Range<usize>) -> impl Iterator<Item = &Range<i64>> {
+    database.log.get(commits).into_iter().flatten().filter_map(|commit| commit.dropped.as_ref())
 }
 
 impl Connection {
@@ -80,6 +114,10 @@ impl ChangeSource for Connection {
     fn check<'a>(&'a self, _: &'a [CapturedTable], _: bool) -> Work<'a, (String, Vec<String>)> {
         unreachable!("only doctor checks")
     }
+
+    fn knows_parts(&self, _: &Resume, table: &str) -> bool {
+        table == TABLES[ORDERS]
+    }
 }
 
 impl SourceSession for Connection {
@@ -97,6 +135,38 @@ impl SourceSession for Connection {
 
     fn key_match<'a>(&'a mut self, _: &'a CapturedTable) -> Work<'a, KeyMatch> {
         Box::pin(async { Ok(KeyMatch::Spelling) })
+    }
+
+    fn compare_texts<'a>(
+        &'a mut self,
+        _: &'a KeyCollation,
+        bound: &'a str,
+        texts: &'a [String],
+    ) -> Work<'a, Vec<Ordering>> {
+        Box::pin(async move {
+            self.request().await?;
+            self.database().compared_texts += texts.len() as u64;
+            let key = if self.bug == Some(ReadingBug::ComparesBytes) { str::to_owned } else { sort_key };
+            Ok(texts.iter().map(|text| key(bound).cmp(&key(text))).collect())
+        })
+    }
+
+    fn changed_part<'a>(
+        &'a mut self,
+        _: &'a CapturedTable,
+        _: PartCause<'a>,
+        resume: &'a mut Resume,
+    ) -> Work<'a, Option<ChangedPart>> {
+        Box::pin(async move {
+            self.request().await?;
+            let database = self.database();
+            let mut dropped = Vec::from_iter(dropped_in(&database, commits_before(resume.place)..database.log.len()));
+            dropped.truncate(if self.bug == Some(ReadingBug::PartLacksADrop) { 1 } else { usize::MAX });
+            let times = |it: &Range<i64>| PartTimes { from_us: micros(it.start), until_us: micros(it.end) };
+            let rows = RowsPart { times: dropped.into_iter().map(times).collect(), ..RowsPart::default() };
+            resume.skip_to = place(database.log.len()).position();
+            Ok(Some(ChangedPart { rows, parked: BTreeSet::new(), log_from: resume.skip_to }))
+        })
     }
 
     fn kept_key<'a>(&'a mut self, table: &'a CapturedTable, _: FitFor) -> Work<'a, Option<RowKey>> {
@@ -119,6 +189,7 @@ impl SourceSession for Connection {
     ) -> Work<'static, Box<dyn SourceSnapshot>> {
         Box::pin(async move {
             self.request().await?;
+            self.database().snapshots += 1;
             let end = self.database().log.len();
             while purpose != SnapshotPurpose::Definitions && self.database().visible_end(self.clock.now_ms()) < end {
                 sleep(ROW_TIME).await;
@@ -127,8 +198,14 @@ impl SourceSession for Connection {
         })
     }
 
-    fn chunks(self: Box<Self>, captured: CapturedTable) -> Work<'static, Box<dyn SourceChunks>> {
-        Box::pin(async move { Ok(Box::new(Chunks { connection: *self, captured, rows: Rows::new(), end: 0 }) as _) })
+    fn chunks(
+        self: Box<Self>,
+        captured: CapturedTable,
+        part: Option<RowsPart>,
+    ) -> Work<'static, Box<dyn SourceChunks>> {
+        Box::pin(
+            async move { Ok(Box::new(Chunks { connection: *self, captured, part, rows: Rows::new(), end: 0 }) as _) },
+        )
     }
 
     fn log(&self, at: &LogCheckpoint, tables: Vec<FollowedTable>) -> Result<Box<dyn SourceLog>, BlockingError> {
@@ -138,6 +215,7 @@ impl SourceSession for Connection {
             tables,
             defined,
             next,
+            skip_to: at.resume.skip_to,
             read_to: at.position,
             ids: Vec::new(),
             keyed: BTreeMap::new(),
@@ -185,6 +263,7 @@ impl SourceSnapshot for Snapshot {
 struct Chunks {
     connection: Connection,
     captured: CapturedTable,
+    part: Option<RowsPart>,
     rows: Rows,
     end: usize,
 }
@@ -193,14 +272,19 @@ impl SourceChunks for Chunks {
     fn begin(&mut self) -> Work<'_, ChunkStart> {
         Box::pin(async {
             self.connection.request().await?;
-            let database = self.connection.database();
-            let (rows, mut seen) = database.snapshot(index_of(&self.captured), self.connection.clock.now_ms());
+            let mut database = self.connection.database();
+            let (mut rows, mut seen) = database.snapshot(index_of(&self.captured), self.connection.clock.now_ms());
+            if let Some(part) = &self.part {
+                rows.retain(|_, row| part.times.iter().any(|it| (it.from_us..it.until_us).contains(&micros(row[2]))));
+                database.chunks_of_parts += 1;
+            }
             if self.connection.bug == Some(ReadingBug::SeesAll) {
                 seen = SeenCommits::Before(place(database.log.len() + 1_000));
             }
             (self.rows, self.end) = (rows, database.log.len());
             let key = Vec::from_iter(database.key.iter().map(|name| name.to_string()));
-            let order = chunk_order(&self.captured.table, &mapping(&self.captured), &key, |_| false);
+            let collated = |_: &_| Some(DeclaredOrder::Collated(KeyCollation { name: "own".into(), charset: None }));
+            let order = chunk_order(&self.captured.table, &mapping(&self.captured), &key, collated);
             Ok(ChunkStart { seen, order, estimated_rows: Some(self.rows.len() as u64) })
         })
     }
@@ -208,11 +292,11 @@ impl SourceChunks for Chunks {
     fn read<'a>(&'a mut self, range: &'a ChunkRange, sink: &'a mut dyn SnapshotSink) -> Work<'a, LogPlace> {
         Box::pin(async move {
             let mapping = mapping(&self.captured);
-            let key = |row: &Row| Vec::from_iter(range.order.iter().map(|at| row[mapping.used[*at].index]));
-            let number = |part: &KeyPart| if let KeyPart::Int(number) = part { *number } else { unreachable!() };
-            let from = Vec::from_iter(range.from.iter().flat_map(|from| &from.values).map(number));
+            let key =
+                |row: &Row| index_key(&KeyBound::of_row(&range.order, &mapping.used, &cells(&mapping, *row)).unwrap());
+            let from = range.from.as_ref().map(index_key).unwrap_or_default();
             let mut rows = Vec::from_iter(self.rows.values().copied().filter(|row| key(row) >= from));
-            rows.sort_by_key(key);
+            rows.sort_by_cached_key(key);
             rows.truncate(range.limit.map_or(usize::MAX, |limit| limit as usize));
             for (row, sent) in rows.into_iter().zip(1..) {
                 if index_of(&self.captured) == ORDERS {
@@ -241,6 +325,8 @@ struct Log {
     defined: Arc<Vec<DefinedTable>>,
     /// The number of the next commit.
     next: usize,
+    /// The parts that were dropped before this are read again.
+    skip_to: Position,
     read_to: Position,
     ids: Vec<(LogPlace, u32)>,
     keyed: BTreeMap<usize, Vec<KeyedChange>>,
@@ -279,6 +365,13 @@ impl Log {
                 return Err(BlockingError::read_again(vec![captured.table.name.clone()], "the log lacks its rows"));
             }
         }
+        let mut orders = self.tables.iter().map(|it| &it.captured).filter(|it| index_of(it) == ORDERS && is_read(it));
+        if let Some(orders) = orders.next().filter(|_| commit.dropped.is_some() && at.position() >= self.skip_to) {
+            return Err(BlockingError::read_parts_again(vec![orders.table.name.clone()], "a part is gone", Vec::new()));
+        }
+        // So a replay lacks changes that an earlier owner has published.
+        let left_out =
+            Vec::from_iter(dropped_in(database, self.next..commits_before(LogPlace::of(self.skip_to))).cloned());
         for (table, FollowedTable { captured, buffer, reading, .. }) in self.tables.iter_mut().enumerate() {
             let mapping = mapping(captured);
             let is_own = |(change, _): &(&Change, u32)| change.table == index_of(captured) && is_read(captured);
@@ -290,7 +383,9 @@ impl Log {
                     continue;
                 }
                 for (row, weight, half) in [(change.before, -1, 1), (change.after, 1, 2)] {
-                    row.inspect(|row| {
+                    let is_logged =
+                        |row: &Row| change.table != ORDERS || left_out.iter().all(|it| !it.contains(&row[2]));
+                    row.filter(is_logged).inspect(|row| {
                         buffer
                             .push(&mapping.used, &cells(&mapping, *row), weight, at.row_position(number * 2 + half))
                             .unwrap()
@@ -356,7 +451,7 @@ impl SourceLog for Log {
     }
 
     fn resume(&self) -> Resume {
-        Resume { place: place(self.next), tables: self.defined.clone(), ..Resume::default() }
+        Resume { place: place(self.next), skip_to: self.skip_to, tables: self.defined.clone(), ..Resume::default() }
     }
 
     fn tables(&self) -> Vec<LoggedTables> {

@@ -3,6 +3,8 @@
 //! Invariant: a commit is in the log before queries see it, and its rows stay locked until then.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::LazyLock;
 
 use holdfast::capture::chunks::seen_changes::SeenCommits;
 use holdfast::capture::pgoutput::visibility::SeenTransactions;
@@ -12,6 +14,8 @@ use crate::random::Random;
 
 pub const TABLES: [&str; 2] = ["orders", "rates"];
 pub const COLUMNS: [&str; 3] = ["id", "shop", "amount"];
+/// They follow from the others: `label` from the id, and `at` from the amount.
+pub const DERIVED_COLUMNS: [&str; 2] = ["label", "at"];
 pub const ORDERS: usize = 0;
 pub const RATES: usize = 1;
 const FIRST_ROWS: [i64; 2] = [400, 5];
@@ -32,6 +36,8 @@ pub struct Commit {
     pub changes: Vec<Change>,
     /// The log shows only that.
     pub truncated: Option<usize>,
+    /// Likewise: the orders with these amounts were dropped.
+    pub dropped: Option<Range<i64>>,
     pub visible_from_ms: i64,
     /// If not, the log has only the ids of its old orders.
     pub has_old_rows: bool,
@@ -52,6 +58,25 @@ pub struct Database {
     pub sent_rows: u64,
     pub largest_chunk: u64,
     pub keyed_changes: u64,
+    pub snapshots: u64,
+    pub chunks_of_parts: u64,
+    pub compared_texts: u64,
+}
+
+/// Two ids share one, apart from its case.
+pub fn label(id: i64) -> &'static str {
+    static ALL: LazyLock<Vec<String>> =
+        LazyLock::new(|| (0..2_000).map(|id| format!("{}{}", ["k", "K"][id % 2], id / 2)).collect());
+    &ALL[id.rem_euclid(2_000) as usize]
+}
+
+/// The collation ignores case, and begins at the end.
+pub fn sort_key(text: &str) -> String {
+    text.to_lowercase().chars().rev().collect()
+}
+
+pub fn unix_seconds(amount: i64) -> i64 {
+    1_700_000_000 + amount * 3_600
 }
 
 /// Where the commit with this number begins.
@@ -74,7 +99,9 @@ fn undo(rows: &mut Rows, table: usize, commit: &Commit) {
 impl Database {
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let key = *random.pick(&[&["id"][..], &["id"], &["shop", "id"], &["shop", "code"], &[]]);
+        let keys =
+            [&["id"][..], &["id"], &["shop", "id"], &["shop", "code"], &["label", "code"], &["shop", "label"], &[]];
+        let key = *random.pick(&keys);
         let tables =
             FIRST_ROWS.map(|rows| (1..=rows).map(|id| (id * 3, [id * 3, random.between(1, SHOPS), id])).collect());
         Self {
@@ -87,6 +114,9 @@ impl Database {
             sent_rows: 0,
             largest_chunk: 0,
             keyed_changes: 0,
+            snapshots: 0,
+            chunks_of_parts: 0,
+            compared_texts: 0,
             logs_old_rows: true,
         }
     }
@@ -147,20 +177,34 @@ impl Database {
         self.log.push(Commit {
             changes,
             truncated: None,
+            dropped: None,
             visible_from_ms: now_ms + delay_ms,
             has_old_rows: self.logs_old_rows,
         });
         self.most_rows = self.most_rows.max(self.tables[ORDERS].len() as u64);
     }
 
-    /// Drops about half of its rows, as with a partition.
+    /// Drops about half of its rows.
     pub fn truncate(&mut self, table: usize, now_ms: i64) {
+        let commit = self.remove(table, now_ms, |row| row[0] % 2 == 0);
+        self.log.push(Commit { truncated: Some(table), ..commit });
+    }
+
+    /// As with a partition by time.
+    pub fn drop_part(&mut self, now_ms: i64) {
+        let first = self.random.between(0, 900);
+        let amounts = first..first + self.random.between(1, 200);
+        let commit = self.remove(ORDERS, now_ms, |row| amounts.contains(&row[2]));
+        self.log.push(Commit { dropped: Some(amounts), ..commit });
+    }
+
+    fn remove(&mut self, table: usize, now_ms: i64, is_gone: impl Fn(&Row) -> bool) -> Commit {
         self.log.iter_mut().for_each(|commit| commit.visible_from_ms = commit.visible_from_ms.min(now_ms));
         let (gone, kept): (Rows, Rows) =
-            self.tables[table].iter().map(|(id, row)| (*id, *row)).partition(|(id, _)| id % 2 == 0);
+            std::mem::take(&mut self.tables[table]).into_iter().partition(|it| is_gone(&it.1));
         self.tables[table] = kept;
         let changes = gone.into_values().map(|row| Change { table, before: Some(row), after: None }).collect();
-        self.log.push(Commit { changes, truncated: Some(table), visible_from_ms: now_ms, has_old_rows: true });
+        Commit { changes, truncated: None, dropped: None, visible_from_ms: now_ms, has_old_rows: true }
     }
 
     /// Adds an order that no writer touches, as if it had always been there.

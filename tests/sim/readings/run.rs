@@ -57,6 +57,7 @@ pub enum ReadingFault {
     Replace,
     TruncateRates,
     TruncateOrders,
+    DropPart,
     Reread,
     Verify,
     /// Requests to the database, mq and the masters fail now and then.
@@ -68,7 +69,7 @@ pub enum ReadingFault {
 }
 
 impl ReadingFault {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Kill,
         Self::Kill,
         Self::Replace,
@@ -76,11 +77,26 @@ impl ReadingFault {
         Self::TruncateRates,
         Self::TruncateRates,
         Self::TruncateOrders,
+        Self::DropPart,
         Self::Reread,
         Self::Verify,
         Self::Failures,
         Self::TrimMq,
         Self::OtherIdentity,
+    ];
+
+    /// Few of them have all orders read again.
+    pub const AROUND_PARTS: [Self; 10] = [
+        Self::DropPart,
+        Self::DropPart,
+        Self::DropPart,
+        Self::DropPart,
+        Self::Kill,
+        Self::Replace,
+        Self::Failures,
+        Self::Verify,
+        Self::TruncateRates,
+        Self::Reread,
     ];
 }
 
@@ -88,7 +104,12 @@ impl ReadingFault {
 pub struct ReadingOutcome {
     pub exact_partitions: u64,
     pub has_key: bool,
+    pub can_compare: bool,
+    /// Each reading of a whole table begins with one.
+    pub snapshots: u64,
     pub restored_rows: u64,
+    pub chunks_of_parts: u64,
+    pub compared_texts: u64,
     pub most_rows: u64,
     pub largest_chunk: u64,
     pub rows_of_first_reading: u64,
@@ -141,21 +162,26 @@ fn settings() -> Settings {
         retry_first: Millis(20),
         retry_most: Millis(500),
         verify_rate: 0,
+        compare_rows: 50,
         ..Settings::defaults()
     }
 }
 
+fn block_on<T>(run: impl Future<Output = T>) -> T {
+    work_on_this_thread();
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    actix::System::with_tokio_rt(runtime).block_on(run)
+}
+
 impl ReadingRun {
     pub fn run(seed: u64, faults: &[ReadingFault], bug: Option<ReadingBug>) -> Result<ReadingOutcome, String> {
-        work_on_this_thread();
-        let runtime =
-            || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-        actix::System::with_tokio_rt(runtime).block_on(async { Self::new(seed, bug).steps(faults).await })
+        block_on(async { Self::new(seed, bug).steps(faults).await })
     }
 
     fn new(seed: u64, bug: Option<ReadingBug>) -> Self {
         let table = |name| {
-            let columns = "columns = { id = 'int', shop = 'int', amount = 'int' }";
+            let columns =
+                "time = 'at'\ncolumns = { id = 'int', shop = 'int', amount = 'int', label = 'text', at = 'timestamp' }";
             toml::from_str(&format!("name = '{name}'\nkey = ['id']\npartition_by = 'shop'\n{columns}")).unwrap()
         };
         let catalog = Arc::new(Catalog::new(&TABLES.map(table), &[], Calendar::utc()).unwrap());
@@ -259,6 +285,7 @@ impl ReadingRun {
             }
             ReadingFault::TruncateRates => self.connection.database().truncate(RATES, now_ms),
             ReadingFault::TruncateOrders => self.connection.database().truncate(ORDERS, now_ms),
+            ReadingFault::DropPart => self.connection.database().drop_part(now_ms),
             ReadingFault::Reread => _ = self.owner().capture.call(&SourceCall::Reread(Some("orders".into()))),
             ReadingFault::Verify => _ = self.owner().capture.call(&SourceCall::Verify(None)),
             ReadingFault::OtherIdentity => self.connection.database().logs_old_rows ^= true,
@@ -289,9 +316,49 @@ impl ReadingRun {
         }
         self.kill_owners(0);
         let database = self.connection.database();
-        let (has_key, most_rows, largest_chunk) =
-            (!database.key.is_empty(), database.most_rows, database.largest_chunk);
-        Ok(ReadingOutcome { has_key, restored_rows: database.keyed_changes, most_rows, largest_chunk, ..self.outcome })
+        Ok(ReadingOutcome {
+            has_key: !database.key.is_empty(),
+            can_compare: self.counted.is_some(),
+            snapshots: database.snapshots,
+            restored_rows: database.keyed_changes,
+            chunks_of_parts: database.chunks_of_parts,
+            compared_texts: database.compared_texts,
+            most_rows: database.most_rows,
+            largest_chunk: database.largest_chunk,
+            ..self.outcome
+        })
+    }
+
+    /// Kills the owner whenever the database has sent two thirds as many orders as it has, until the comparison has ended.
+    /// Gives the rows that were sent, for each that the table has. `None`: it has no key that segments can use.
+    pub fn interrupt_comparison(seed: u64, fault: ReadingFault) -> Result<Option<f64>, String> {
+        block_on(async {
+            let mut run = Self::new(seed, None);
+            let key = run.connection.database().key;
+            if run.counted.is_none() || key.is_empty() || key.contains(&"label") {
+                return Ok(None);
+            }
+            run.start_owner();
+            run.until_calm().await?;
+            let state = |run: &Self| run.owner().capture.call(&SourceCall::State).unwrap().0.remove(ORDERS);
+            let (first, agreed_ms) = (run.connection.database().sent_rows, state(&run).agreed_ms);
+            run.inject(fault).await;
+            for _ in 0..CALM_STEPS {
+                run.step()?;
+                tokio::time::sleep(Duration::from_millis(STEP_MS as u64)).await;
+                let (sent, rows) =
+                    run.connection.database.lock().map(|it| (it.sent_rows - first, it.most_rows)).unwrap();
+                if state(&run).agreed_ms > agreed_ms {
+                    run.until_calm().await?;
+                    run.kill_owners(0);
+                    return Ok(Some(sent as f64 / rows as f64));
+                }
+                if sent > run.epoch * rows * 2 / 3 {
+                    run.inject(ReadingFault::Kill).await;
+                }
+            }
+            Err(format!("it has not ended under {} owners", run.epoch))
+        })
     }
 
     async fn verify_unlogged_row(&mut self) -> Result<(), String> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::batch::{Batch, BatchHeader, BatchTime};
 use super::id::{BatchKind, SourceId};
 use super::position::Span;
+use super::unreadable::UnreadablePart;
 
 /// Changes of one source that are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +36,8 @@ pub enum GapReason {
     LostByKv,
     /// The rows were counted, except for a metric that cannot be computed over them.
     Rejected,
-    /// Values of the rows cannot be read. They count as soon as they are repaired in the source.
-    Unreadable,
+    /// They count as soon as they are repaired in the source.
+    Unreadable(UnreadablePart),
     /// The masters know of these rows, and no tier has them. They stand for all that the partition had.
     Emptied,
 }
@@ -45,14 +46,20 @@ const LOST_BY_KV: i64 = i64::MIN;
 const REJECTED: i64 = i64::MIN + 1;
 const UNREADABLE: i64 = i64::MIN + 2;
 const EMPTIED: i64 = i64::MIN + 3;
+/// One for each column.
+const FIRST_VALUE: i64 = i64::MIN + 16;
+const LAST_VALUE: i64 = FIRST_VALUE + u16::MAX as i64;
 
-/// The stored form is one number: that of the batch's time, or one of the four lowest, which no time has.
+/// The stored form is one number: that of the batch's time, or one of the lowest, which no time has.
 impl From<i64> for GapReason {
     fn from(stored: i64) -> Self {
         match stored {
             LOST_BY_KV => Self::LostByKv,
             REJECTED => Self::Rejected,
-            UNREADABLE => Self::Unreadable,
+            UNREADABLE => Self::Unreadable(UnreadablePart::Row),
+            FIRST_VALUE..=LAST_VALUE => {
+                Self::Unreadable(UnreadablePart::Value { column: (stored - FIRST_VALUE) as u16 })
+            }
             EMPTIED => Self::Emptied,
             time => Self::Shed(time.into()),
         }
@@ -64,7 +71,8 @@ impl From<GapReason> for i64 {
         match reason {
             GapReason::LostByKv => LOST_BY_KV,
             GapReason::Rejected => REJECTED,
-            GapReason::Unreadable => UNREADABLE,
+            GapReason::Unreadable(UnreadablePart::Row) => UNREADABLE,
+            GapReason::Unreadable(UnreadablePart::Value { column }) => FIRST_VALUE + i64::from(column),
             GapReason::Emptied => EMPTIED,
             GapReason::Shed(time) => time.into(),
         }
@@ -72,6 +80,13 @@ impl From<GapReason> for i64 {
 }
 
 impl GapReason {
+    pub fn unreadable_part(self) -> Option<UnreadablePart> {
+        match self {
+            Self::Unreadable(part) => Some(part),
+            Self::Shed(_) | Self::LostByKv | Self::Rejected | Self::Emptied => None,
+        }
+    }
+
     /// The reason of a note that stands for both.
     fn merge(self, other: Self) -> Self {
         match (self, other) {
@@ -96,7 +111,7 @@ impl GapNote {
     pub fn watermark_ms(&self) -> Option<i64> {
         match self.reason {
             GapReason::Shed(time) => time.watermark_ms(),
-            GapReason::LostByKv | GapReason::Rejected | GapReason::Unreadable | GapReason::Emptied => None,
+            GapReason::LostByKv | GapReason::Rejected | GapReason::Unreadable(_) | GapReason::Emptied => None,
         }
     }
 
@@ -186,6 +201,15 @@ mod tests {
             assert_eq!((batch.header.rows, GapNote::from_batch(&batch)), (0, Some(note.clone())));
             let header = BatchHeader { source: note.source, rows: 5, ..batch.header };
             assert_eq!(GapNote::from_batch(&Batch { header, body: Bytes::new() }), None);
+        }
+    }
+
+    #[test]
+    fn the_column_of_unreadable_values_is_stored() {
+        for part in
+            [UnreadablePart::Row, UnreadablePart::Value { column: 0 }, UnreadablePart::Value { column: u16::MAX }]
+        {
+            assert_eq!(GapReason::from(i64::from(GapReason::Unreadable(part))).unreadable_part(), Some(part));
         }
     }
 

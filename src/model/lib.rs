@@ -79,6 +79,7 @@ pub mod task;
 pub mod token;
 pub mod topic_gap;
 pub mod units;
+pub mod unreadable;
 pub mod view;
 pub mod view_batch;
 pub mod webhook;

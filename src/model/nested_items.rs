@@ -165,7 +165,7 @@ impl NestedTable {
     /// What the items lack if their parent has this gap. Nobody knows how many they are.
     pub fn gap(&self, parent: &Table, gap: &Doubt) -> Doubt {
         let hours_ms = gap.hours_ms.filter(|_| self.origins[self.table.time] == Some(parent.time));
-        Doubt { table: self.table.name.to_string(), hours_ms, changes: None, ..gap.clone() }
+        Doubt { table: self.table.name.to_string(), hours_ms, column: None, changes: None, ..gap.clone() }
     }
 }
 

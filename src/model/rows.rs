@@ -29,19 +29,6 @@ pub const OLD_ROW: i64 = -2;
 pub const PARTIAL_ROW: i64 = 3;
 /// Stands before a partial update that empties columns, and has its key, version and arrival. It has some value in each of those columns.
 pub const EMPTIED_COLUMNS: i64 = -5;
-/// Added to the size of a weight if values of the row cannot be read. Such a row counts nowhere, and is stated as missing
-/// until its source takes it away or repairs it: then it comes again with the opposite weight.
-const UNREADABLE: i64 = 1 << 62;
-
-/// The weight of a row whose values cannot be read.
-pub fn unreadable(weight: i64) -> i64 {
-    weight + weight.signum() * UNREADABLE
-}
-
-/// The inverse of `unreadable`; `None` for the weight of any other row.
-pub fn as_unreadable(weight: i64) -> Option<i64> {
-    (weight.unsigned_abs() > UNREADABLE as u64 / 2).then(|| weight - weight.signum() * UNREADABLE)
-}
 
 /// `None`: all are +1.
 pub fn weights(rows: &RecordBatch) -> Option<&[i64]> {

@@ -33,6 +33,7 @@ fn sample() -> RecordBatch {
 fn quality() -> Quality {
     let asked = QueryScope {
         is_by_key: false,
+        plan: None,
         is_of_all_windows: false,
         is_unconfirmed: false,
         metric_table: "gmv_hour",

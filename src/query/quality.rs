@@ -23,6 +23,7 @@ use crate::consistency::Consistency;
 use crate::failure_reason::FailureReason;
 use crate::named_data::NamedData;
 use crate::note::{AnswerNote, NoteKind};
+use crate::sql::plan::QueryPlan;
 
 /// The most gaps that an answer lists. The others are counted.
 const MAX_LISTED: usize = 256;
@@ -132,6 +133,8 @@ pub struct QueryScope<'a> {
     pub source: Option<&'a str>,
     /// The partition keys asked for; `None`: all.
     pub keys: Option<&'a [Key]>,
+    /// Says which columns of the source table are used. `None`: any.
+    pub plan: Option<&'a QueryPlan>,
     /// Its rows are used key by key, so nobody misses those of no key.
     pub is_by_key: bool,
     /// It reads a metric or a measure without a bound in time, so the rows that are in no window are missed.
@@ -543,6 +546,9 @@ fn is_relevant(gap: &Doubt, scope: QueryScope<'_>) -> bool {
     }
     // The table of missing changes may be unknown.
     if !gap.table.is_empty() && ![scope.table, scope.metric_table].contains(&&*gap.table) {
+        return false;
+    }
+    if gap.column.zip(scope.plan).is_some_and(|(column, plan)| !plan.depends_on_column(column.into())) {
         return false;
     }
     match gap.hours_ms {

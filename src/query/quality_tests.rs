@@ -10,6 +10,7 @@ const HOUR_MS: i64 = 3_600_000;
 
 const ASKED: QueryScope<'static> = QueryScope {
     is_by_key: false,
+    plan: None,
     is_of_all_windows: false,
     is_unconfirmed: false,
     metric_table: "gmv_hour",

@@ -31,8 +31,6 @@ pub struct ReadCounted {
 
 impl PlainMessage for ReadCounted {}
 
-impl PlainMessage for CountedTable {}
-
 struct ReadCountedRpc;
 
 impl Rpc for ReadCountedRpc {

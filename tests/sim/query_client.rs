@@ -255,6 +255,7 @@ impl World {
         let (keys, days) = (keys.map(|keys| keys.concat()), &question.parts[0].key.days);
         let mut asked = QueryScope {
             is_by_key: false,
+            plan: None,
             is_of_all_windows: false,
             is_unconfirmed: false,
             metric_table: &metric_table.name,

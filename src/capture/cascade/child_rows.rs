@@ -12,8 +12,9 @@ use arrow::datatypes::{Decimal128Type, Int64Type};
 use holdfast_model::batch::hours;
 use holdfast_model::id::{Key, KeyValue, PartitionId};
 use holdfast_model::position::Position;
-use holdfast_model::rows::{as_unreadable, body_schema, weights};
+use holdfast_model::rows::{body_schema, weights};
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::as_unreadable;
 use holdfast_tiers::archive::rows_file::without_dropped_values;
 
 use super::parent_deletes::ParentDelete;

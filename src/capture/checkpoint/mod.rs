@@ -104,6 +104,9 @@ pub struct TableReading {
     /// Its join has kept purged rows counted since then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub archives_joined: bool,
+    /// Its rows count without their unreadable values. A row must be taken back as it was added, so only a reading changes this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub marks_values: bool,
     /// Some reading has come to its end.
     pub was_read: bool,
     /// No captured row of an earlier day counts.

@@ -32,7 +32,8 @@ impl ChunkRows {
     pub fn below(mut self, until: &KeyComparison) -> Self {
         for (_, rows) in &mut self.rows {
             let below = until.rows_below(rows);
-            self.fetched -= (rows.num_rows() - below.num_rows()) as u64;
+            // A marked copy of a row was not fetched.
+            self.fetched = self.fetched.saturating_sub((rows.num_rows() - below.num_rows()) as u64);
             *rows = below;
         }
         self.rows.retain(|(_, rows)| rows.num_rows() > 0);

@@ -10,7 +10,8 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::Int64Type;
 use arrow::error::ArrowError;
 use hashbrown::HashMap;
-use holdfast_model::rows::{as_unreadable, weights};
+use holdfast_model::rows::weights;
+use holdfast_model::unreadable::UnreadablePart;
 
 use super::key_bound::{KeyBound, KeyCollation, KeyPart, OrderedColumn};
 
@@ -79,8 +80,13 @@ impl KeyComparison {
                 || values.as_primitive_opt::<Int64Type>().is_some_and(|all| all.value(row) == 0)
                 || values.as_string_opt::<i32>().is_some_and(|all| all.value(row).is_empty())
         };
-        weights(rows).is_some_and(|all| as_unreadable(all[row]).is_some())
-            && self.bound.columns.iter().any(is_placeholder)
+        match weights(rows).and_then(|all| UnreadablePart::of(all[row])) {
+            None => false,
+            Some(UnreadablePart::Row) => self.bound.columns.iter().any(is_placeholder),
+            Some(UnreadablePart::Value { column }) => {
+                self.bound.columns.iter().any(|it| it.index == usize::from(column))
+            }
+        }
     }
 
     pub fn rows_where_above(&self, rows: &RecordBatch, is_above: bool) -> Result<RecordBatch, ArrowError> {

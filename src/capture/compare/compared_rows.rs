@@ -9,9 +9,10 @@ use arrow::array::{Array, ArrayRef, BooleanArray, Int64Array, RecordBatch, make_
 use arrow::compute::filter_record_batch;
 use arrow::error::ArrowError;
 use holdfast_model::id::Key;
-use holdfast_model::rows::{as_unreadable, body_schema, unreadable, weights};
+use holdfast_model::rows::{body_schema, weights};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::{RowTime, row_times};
+use holdfast_model::unreadable::{UnreadableCounts, as_unreadable};
 use holdfast_tiers::archive::rows_file;
 
 use crate::rows::rows_part::RowsPart;
@@ -35,9 +36,9 @@ pub struct ComparedRows {
 }
 
 impl ComparedRows {
-    /// `rows`: the table's columns, the weight, and perhaps more. Gives those that are compared, with columns and weight; and the sum of the weights of
-    /// those that cannot be read.
-    pub fn select(&self, table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, i64), ArrowError> {
+    /// `rows`: the table's columns, the weight, and perhaps more. Gives those that are compared, with columns and weight; and the sums of
+    /// those that are marked as unreadable.
+    pub fn select(&self, table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, UnreadableCounts), ArrowError> {
         let rows =
             RecordBatch::try_new(body_schema(table, true, false), rows.columns()[..=table.columns.len()].to_vec())?;
         let rows = match &self.part {
@@ -45,7 +46,7 @@ impl ComparedRows {
             None => rows,
         };
         let weights = weights(&rows).unwrap_or_default();
-        let unreadable = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
+        let unreadable = UnreadableCounts::of(weights);
         let is_compared = |(time, weight): (Option<RowTime>, &i64)| {
             Some(as_unreadable(*weight).is_none() && time.is_none_or(|time| time >= self.from))
         };
@@ -56,17 +57,18 @@ impl ComparedRows {
     }
 }
 
-/// One row that changes the number of unreadable rows by so many. Its values mean nothing.
-pub fn unreadable_rows(table: &Table, count: i64) -> Result<RecordBatch, ArrowError> {
+/// Rows that change the numbers of unreadable rows and values by so many. Their own values mean nothing.
+pub fn unreadable_rows(table: &Table, counts: &UnreadableCounts) -> Result<RecordBatch, ArrowError> {
+    let weights = Int64Array::from_iter_values(counts.iter().map(|(part, count)| part.mark(count)));
     let mut columns: Vec<ArrayRef> = Vec::new();
     for column in &table.columns {
-        let null = new_null_array(&column.kind.arrow(), 1);
+        let null = new_null_array(&column.kind.arrow(), weights.len());
         columns.push(if column.nullable {
             null
         } else {
             make_array(null.to_data().into_builder().nulls(None).build()?)
         });
     }
-    columns.push(Arc::new(Int64Array::from(vec![unreadable(count)])));
+    columns.push(Arc::new(weights));
     RecordBatch::try_new(body_schema(table, true, false), columns)
 }

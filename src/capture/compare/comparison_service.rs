@@ -14,6 +14,7 @@ use arrow::compute::filter_record_batch;
 use holdfast_model::id::PartitionId;
 use holdfast_model::rows::{Compression, body_schema, decode_rows, encode_rows};
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::UnreadableCounts;
 use holdfast_runtime::locks::lock;
 use holdfast_tiers::archive::file_service::{Compute, OffThread};
 
@@ -67,8 +68,8 @@ struct PartitionSides {
     compared: ComparedRows,
     sums: RangeSums,
     stored: Vec<StoredRows>,
-    /// The database's rows that cannot be read, less the counted ones.
-    unreadable: i64,
+    /// The database's, less the counted ones.
+    unreadable: UnreadableCounts,
 }
 
 impl PartitionSides {
@@ -94,7 +95,7 @@ struct Sides {
     partitions: Vec<PartitionSides>,
     /// Rows with lower keys are left out.
     from: Option<KeyComparison>,
-    /// Either side has had a row that cannot be read.
+    /// Either side has had a row or a value that cannot be read.
     has_unreadable: bool,
 }
 
@@ -109,7 +110,7 @@ pub struct PartitionDifference {
     table: Arc<Table>,
     file: Arc<BatchFile>,
     groups: Vec<Vec<StoredRows>>,
-    unreadable: i64,
+    unreadable: UnreadableCounts,
     archived: ArchivingRule,
     is_ambiguous: bool,
 }
@@ -130,11 +131,15 @@ impl TableComparison {
     }
 
     /// To be called for each partition, in their order, before it gets rows. `unreadable`: as it has counted them.
-    pub fn add_partition(&self, compared: ComparedRows, unreadable: i64) {
-        let sides =
-            PartitionSides { compared, sums: RangeSums::default(), stored: Vec::new(), unreadable: -unreadable };
+    pub fn add_partition(&self, compared: ComparedRows, unreadable: &UnreadableCounts) {
+        let sides = PartitionSides {
+            compared,
+            sums: RangeSums::default(),
+            stored: Vec::new(),
+            unreadable: unreadable.negated(),
+        };
         let mut all = lock(&self.sides);
-        all.has_unreadable |= unreadable != 0;
+        all.has_unreadable |= !unreadable.is_empty();
         all.partitions.push(sides);
     }
 
@@ -187,8 +192,8 @@ impl TableComparison {
             for (partition, rows) in batches {
                 let sides = &mut partitions[usize::from(partition.0)];
                 let (rows, unreadable) = sides.compared.select(table, &rows)?;
-                sides.unreadable += if side == ComparedSide::Database { unreadable } else { -unreadable };
-                *has_unreadable |= unreadable != 0;
+                *has_unreadable |= !unreadable.is_empty();
+                sides.unreadable.add(&if side == ComparedSide::Database { unreadable } else { unreadable.negated() });
                 let rows = from.as_ref().map_or(Ok(rows.clone()), |from| from.rows_where_above(&rows, false))?;
                 sides.store(table, file, side, &rows)?;
             }
@@ -281,7 +286,7 @@ impl TableComparison {
                     }
                 }
             }
-            let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable);
+            let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable.clone());
             Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous: false })
         })
         .await
@@ -297,10 +302,10 @@ impl PartitionDifference {
     /// The next part, with the table's columns and the weight. It may be empty.
     pub async fn next_part(&mut self) -> Result<Option<RecordBatch>, WorkError> {
         let (table, file, archived) = (self.table.clone(), self.file.clone(), self.archived.clone());
-        let part = match (self.groups.pop(), self.unreadable) {
-            (None, 0) => return Ok(None),
-            (None, _) => unreadable_rows(&table, std::mem::take(&mut self.unreadable)).map_err(anyhow::Error::from),
-            (Some(group), _) => {
+        let part = match self.groups.pop() {
+            None if self.unreadable.is_empty() => return Ok(None),
+            None => unreadable_rows(&table, &std::mem::take(&mut self.unreadable)).map_err(anyhow::Error::from),
+            Some(group) => {
                 let compare = move || -> anyhow::Result<ComparedDifference> {
                     let side = |side: ComparedSide| -> anyhow::Result<Vec<RecordBatch>> {
                         group.iter().filter(|it| it.side == side).map(|stored| file.read(&table, stored)).collect()

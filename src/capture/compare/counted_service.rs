@@ -10,6 +10,7 @@ use holdfast_model::block::Day;
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::PartitionId;
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::UnreadableCounts;
 use holdfast_rpc::counted_service::{CountedTables, ReadCounted};
 use holdfast_rpc::counted_table::CountedTable;
 use holdfast_runtime::clock::timer_instant;
@@ -109,10 +110,10 @@ impl CountedSide {
         let compared =
             ComparedRows { deleted_keys: rows.deleted_keys, from, shard: self.shard(table), part: part.cloned() };
         if part.is_some_and(|part| part.count() == 0) {
-            comparison.add_partition(compared, 0);
+            comparison.add_partition(compared, &UnreadableCounts::default());
             return Ok(counted);
         }
-        comparison.add_partition(compared, counted.unreadable);
+        comparison.add_partition(compared, &counted.unreadable);
         for waiting in rows.waiting {
             let waiting = waiting.decode(table).map_err(|error| failed(error.to_string()))?;
             comparison.add(ComparedSide::Counted, vec![(partition, waiting)]).await?;

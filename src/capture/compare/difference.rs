@@ -13,9 +13,10 @@ use arrow::util::display::array_value_to_string;
 use holdfast_model::batch::hours;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::Position;
-use holdfast_model::rows::{as_unreadable, body_schema, weights};
+use holdfast_model::rows::{body_schema, weights};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::row_times;
+use holdfast_model::unreadable::as_unreadable;
 
 use super::archiving_rule::{ArchivingRule, RowHashes, RowVersion, TracedRow, identities, traces};
 use super::inserted_rows::KeyAtTime;

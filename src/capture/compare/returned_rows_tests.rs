@@ -100,8 +100,10 @@ impl Story {
     fn correct(&mut self) -> Outcome {
         let folder = tempfile::tempdir().expect("a folder");
         let comparison = TableComparison::new(self.table.clone(), folder.path(), 10_000).expect("a file");
-        comparison
-            .add_partition(ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None, part: None }, 0);
+        comparison.add_partition(
+            ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None, part: None },
+            &Default::default(),
+        );
         let database = Vec::from_iter(summed(self.database.clone()));
         self.suspicions.inserts.note_correction(PARTITION, self.corrected);
         let is_ambiguous = futures::executor::block_on(async {

@@ -8,8 +8,9 @@ use arrow::datatypes::{Date32Type, Int64Type};
 use holdfast_model::catalog::Catalog;
 use holdfast_model::id::{Key, PartitionId, SourceId};
 use holdfast_model::position::{Position, Span};
-use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
+use holdfast_model::rows::body_schema;
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::{UnreadableCounts, UnreadablePart, as_unreadable, unreadable};
 use holdfast_model::window::{Calendar, DAY_US};
 use proptest::prelude::*;
 
@@ -70,11 +71,11 @@ fn between(table: &Table, database: &[(Order, i64)], counted: &[(Order, i64)]) -
 }
 
 /// Through the file, in groups of a few rows.
-fn compared(compared: ComparedRows, unreadable: i64, sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
+fn compared(compared: ComparedRows, unreadable: &[i64], sides: [&[(Order, i64)]; 2]) -> Vec<(Order, i64)> {
     let table = &table("key = ['id']");
     let (folder, partition) = (tempfile::tempdir().expect("a folder"), PartitionId(0));
     let comparison = TableComparison::new(table.clone(), folder.path(), 7).expect("a file");
-    comparison.add_partition(compared, unreadable);
+    comparison.add_partition(compared, &UnreadableCounts::of(unreadable));
     futures::executor::block_on(async {
         for (side, rows) in [ComparedSide::Database, ComparedSide::Counted].into_iter().zip(sides) {
             let batches = rows.chunks(9).map(|rows| (partition, batch(table, rows))).collect();
@@ -100,7 +101,7 @@ proptest! {
     #[test]
     fn what_is_counted_and_the_difference_are_the_databases_rows(database in orders(1..2), counted in orders(-2..3)) {
         let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None, part: None };
-        let found = compared(all, 0, [&database, &counted]);
+        let found = compared(all, &[], [&database, &counted]);
         prop_assert_eq!(summed(found.iter().copied()).len(), found.len(), "no row is named twice, or for nothing");
         prop_assert_eq!(summed(counted.into_iter().chain(found)), summed(database));
     }
@@ -124,8 +125,17 @@ fn deleted_merchants_and_expired_days_are_no_difference_and_unreadable_rows_are_
     let rules =
         ComparedRows { deleted_keys: Arc::new(BTreeSet::from([Key::int(2)])), from: 50, shard: None, part: None };
     let database = [((2, 1, 60, 5), 1), ((1, 2, 49, 5), 1), ((1, 3, 50, 5), 1), ((1, 4, 60, 0), unreadable(1))];
-    let found = compared(rules, 3, [&database, &[((1, 5, 10, 5), 1)]]);
+    let found = compared(rules, &[unreadable(3)], [&database, &[((1, 5, 10, 5), 1)]]);
     assert_eq!((found[0], as_unreadable(found[1].1), found.len()), (((1, 3, 50, 5), 1), Some(-2), 2));
+}
+
+#[test]
+fn unreadable_values_are_compared_column_by_column() {
+    let all = ComparedRows { deleted_keys: Arc::default(), from: i64::MIN, shard: None, part: None };
+    let [third, fourth] = [2, 3].map(|column| UnreadablePart::Value { column });
+    let database = [((1, 4, 60, 0), 1), ((1, 4, 60, 0), fourth.mark(1))];
+    let found = compared(all, &[third.mark(1)], [&database, &database[..1]]);
+    assert_eq!(Vec::from_iter(found.iter().map(|(_, weight)| *weight)), [third.mark(-1), fourth.mark(1)]);
 }
 
 #[test]

@@ -10,8 +10,9 @@ use arrow::datatypes::{Decimal128Type, Int64Type};
 use arrow::error::ArrowError;
 use holdfast_model::id::{partition_of_text, partitions_of_ints};
 use holdfast_model::position::Position;
-use holdfast_model::rows::{as_unreadable, body_schema, unreadable};
+use holdfast_model::rows::body_schema;
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::{as_unreadable, unreadable};
 use holdfast_tiers::join_index::entry::JoinedState;
 
 use super::left_join::JoinSide;

@@ -12,7 +12,7 @@ use super::cell::SourceCell;
 use super::table_names::TableName;
 
 pub const UNREADABLE_ROW: &str =
-    "a row has a value that cannot be read; it is missing until it is repaired in the source";
+    "a row has a value that cannot be read; answers lack it until it is repaired in the source";
 
 /// Of each kind the last one.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Collects the weighted rows of one table in columns, until they are cut into a batch for each partition. Pure.
 //!
 //! Invariant: each row has a weight and a position. The rows of a partition keep the source's order. A row with a value
-//! that cannot be read is marked by its weight. Only what the table's history or `where` says is left out.
+//! that cannot be read is marked by its weight, or followed by a marked copy. Only what the table's history or `where` says is left out.
 //! No row is an object of its own.
 
 use std::collections::BTreeMap;
@@ -13,9 +13,10 @@ use arrow::datatypes::Decimal128Type;
 use holdfast_model::batch::hours;
 use holdfast_model::id::{Key, PartitionId};
 use holdfast_model::position::{FULL_SPAN, Position};
-use holdfast_model::rows::{as_unreadable, body_schema, changes, unreadable};
+use holdfast_model::rows::{body_schema, changes};
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::RowTime;
+use holdfast_model::unreadable::{UnreadablePart, as_unreadable, unreadable};
 use holdfast_model::zone::Tz;
 
 use super::buffered_column::BufferedColumn;
@@ -47,6 +48,8 @@ pub struct RowBuffer {
     zone: Tz,
     zero_dates: ZeroDates,
     archiver: Archiver,
+    /// A row counts without a value that cannot be read, if it can do without.
+    marks_values: bool,
     /// In order, in Unix seconds, if the `archiver` needs them.
     delete_times: Vec<(Position, u32)>,
     /// The column that gets the source's name, and that name.
@@ -112,6 +115,7 @@ impl RowBuffer {
             zone,
             zero_dates: ZeroDates::Null,
             archiver: Archiver::Buffer,
+            marks_values: false,
             delete_times: Vec::new(),
             weights: Vec::new(),
             positions: Vec::new(),
@@ -134,6 +138,10 @@ impl RowBuffer {
         Self { archiver, ..self }
     }
 
+    pub fn marking_values(self, marks_values: bool) -> Self {
+        Self { marks_values, ..self }
+    }
+
     pub fn archiver(&self) -> Archiver {
         self.archiver
     }
@@ -148,7 +156,7 @@ impl RowBuffer {
     }
 
     /// Adds a row. `cells` has the order of the table's columns. An error names a column whose value cannot be read: then
-    /// the row counts nowhere, and answers state it as missing until it is repaired or deleted.
+    /// answers state the value or the row as missing until it is repaired or deleted.
     pub fn push(
         &mut self,
         used: &[UsedColumn],
@@ -157,7 +165,33 @@ impl RowBuffer {
         position: Position,
     ) -> Result<(), (usize, FitError)> {
         let row = self.weights.len();
-        let mut wrong = None;
+        let mut wrong = self.push_values(used, cells);
+        if !self.table.history.is_captured(self.time(row)) {
+            self.truncate(row);
+            return Ok(());
+        }
+        if wrong.is_empty() || self.is_left_out(used, cells) {
+            self.end_row(if wrong.is_empty() { weight } else { LEFT_OUT }, position);
+            return Ok(());
+        }
+        if let Some(needed) = wrong.iter().position(|(column, _)| !self.can_count_without(*column)) {
+            self.end_row(unreadable(weight), position);
+            return Err(wrong.swap_remove(needed));
+        }
+        self.end_row(weight, position);
+        for (column, _) in &wrong {
+            // With the row's values, the copy goes wherever the row does.
+            self.push_values(used, cells);
+            self.end_row(UnreadablePart::Value { column: *column as u16 }.mark(weight), position);
+        }
+        Err(wrong.swap_remove(0))
+    }
+
+    /// Gives the columns whose values cannot be read. They get a placeholder.
+    #[inline]
+    fn push_values(&mut self, used: &[UsedColumn], cells: &[SourceCell<'_>]) -> Vec<(usize, FitError)> {
+        let row = self.weights.len();
+        let mut wrong = Vec::new();
         let columns = self.table.columns.iter().zip(&mut self.columns).zip(used).zip(cells);
         for (index, (((column, values), used), cell)) in columns.enumerate() {
             let cell = origin(self.source.as_ref(), index, used).unwrap_or(*cell);
@@ -165,24 +199,33 @@ impl RowBuffer {
                 values.push_missing(true);
             } else if self.zero_dates.refuse(cell) {
                 values.push_missing(column.nullable);
-                wrong.get_or_insert((index, FitError::ZeroDate));
+                wrong.push((index, FitError::ZeroDate));
             } else if let Err(error) = values.push(column, &used.conversion, cell, self.zone) {
                 values.truncate(row);
                 values.push_missing(column.nullable);
-                wrong.get_or_insert((index, error));
+                wrong.push((index, error));
             }
         }
-        if !self.table.history.is_captured(self.time(row)) {
-            self.truncate(row);
-            return Ok(());
-        }
+        wrong
+    }
+
+    #[inline]
+    fn end_row(&mut self, weight: i64, position: Position) {
         // The same columns are readable when the row is deleted, so that it is in the same partition then.
-        let partition = self.columns[self.table.partition_by].partition(row, self.partitions, &mut self.scratch);
-        self.partition_of.push(partition.0);
-        let weight = if wrong.take_if(|_| self.is_left_out(used, cells)).is_some() { LEFT_OUT } else { weight };
-        self.weights.push(if wrong.is_some() { unreadable(weight) } else { weight });
+        let owners = &self.columns[self.table.partition_by];
+        self.partition_of.push(owners.partition(self.weights.len(), self.partitions, &mut self.scratch).0);
+        self.weights.push(weight);
         self.positions.push(position.0 as i128);
-        wrong.map_or(Ok(()), Err)
+    }
+
+    /// Not without a value that says which row it is, where it belongs, or whether it counts.
+    fn can_count_without(&self, column: usize) -> bool {
+        let table = &self.table;
+        self.marks_values
+            && table.columns[column].nullable
+            && ![table.time, table.partition_by].contains(&column)
+            && !table.key.contains(&column)
+            && table.filter.as_ref().is_none_or(|filter| !filter.columns().contains(&column))
     }
 
     /// For a row with an unreadable value, whose placeholder must not decide that. Others are filtered together, when they are cut.
@@ -264,7 +307,8 @@ impl RowBuffer {
             self.delete_times.push((position, deleted_s));
         }
         let is_judged = self.archiver != Archiver::Join && self.ends_at(position);
-        let Some(row) = self.weights.len().checked_sub(1).filter(|_| is_judged) else { return };
+        let is_no_copy = |weight: &i64| UnreadablePart::of(*weight).and_then(UnreadablePart::column).is_none();
+        let Some(row) = self.weights.iter().rposition(is_no_copy).filter(|_| is_judged) else { return };
         // A row that cannot be read counts nowhere, so there is nothing of it to archive.
         let is_archived =
             self.weights[row] == -1 && self.table.history.is_archived(self.time(row), i64::from(deleted_s) * 1_000_000);
@@ -356,6 +400,7 @@ impl RowBuffer {
             source: self.source.clone(),
             zero_dates: self.zero_dates,
             archiver: self.archiver,
+            marks_values: self.marks_values,
             ..Self::new(self.table.clone(), self.partitions, self.zone)
         };
         let Self { table, columns, mut weights, positions, partition_of, .. } = std::mem::replace(self, fresh);

@@ -164,6 +164,35 @@ fn i2_an_unreadable_row_is_left_out_only_by_values_that_can_be_read() {
 }
 
 #[test]
+fn i2_a_row_counts_without_unreadable_values_that_it_does_not_need() {
+    let table = table();
+    let (mapping, position) = (mapping(&table), Position(1));
+    let [amount, day] = ["amount", "day"].map(|name| table.schema.index_of(name).expect("a column"));
+    let [no_amount, no_day] = [amount, day].map(|column| UnreadablePart::Value { column: column as u16 }.mark(-1));
+    let (too_large, no_date) = (SourceCell::Decimal { unscaled: 10_i128.pow(15), scale: 2 }, SourceCell::Text("?"));
+    let deleted = |shop, amount, day| {
+        let mut buffer = RowBuffer::new(table.clone(), 5, Tz::UTC).marking_values(true);
+        let cells = [SourceCell::Int(7), shop, amount, SourceCell::Null, day, SourceCell::Instant(1)];
+        assert!(buffer.push(&mapping.used, &cells, -1, position).is_err(), "the log names it");
+        buffer
+    };
+    let weights = |mut buffer: RowBuffer| {
+        buffer
+            .cut()
+            .iter()
+            .map(|part| part.rows[WEIGHT].as_primitive::<Int64Type>().values().to_vec())
+            .collect::<Vec<_>>()
+    };
+    let shop = SourceCell::Text("a");
+    assert_eq!(weights(deleted(shop, too_large, SourceCell::Null)), [[-1, no_amount]]);
+    assert_eq!(weights(deleted(shop, too_large, no_date)), [[-1, no_amount, no_day]]);
+    assert_eq!(weights(deleted(SourceCell::Null, too_large, no_date)), [[unreadable(-1)]]);
+    let mut moved = deleted(shop, too_large, no_date);
+    moved.keep_deleted(position, 0, true);
+    assert!(weights(moved).is_empty(), "the copies go with their row");
+}
+
+#[test]
 fn i2_a_row_that_where_cannot_be_computed_over_is_missing_and_hides_no_other() {
     let (rows, error) = filtered("cast(shop as int) > 1", &["1", "2", "x", "3", "0"].map(|shop| (Some(shop), 5)));
     assert_eq!(rows, [(1, -1), (2, unreadable(-1)), (3, -1)]);

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use arrow::array::{AsArray, RecordBatch};
 use holdfast_model::id::{Key, PartitionId};
-use holdfast_model::rows::{as_unreadable, weights};
+use holdfast_model::rows::weights;
 use holdfast_model::schema::{ColumnType, Table};
 use holdfast_model::table_history::row_times;
+use holdfast_model::unreadable::as_unreadable;
 use holdfast_model::window::DAY_US;
 use serde::{Deserialize, Serialize};
 

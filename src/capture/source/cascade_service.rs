@@ -12,7 +12,8 @@ use holdfast_model::applied::Progress;
 use holdfast_model::block::Day;
 use holdfast_model::id::PartitionId;
 use holdfast_model::position::{Position, Span};
-use holdfast_model::rows::{as_unreadable, weights};
+use holdfast_model::rows::weights;
+use holdfast_model::unreadable::as_unreadable;
 use holdfast_rpc::counted_table::{CountedPlaces, CountedTable};
 use holdfast_tiers::archive::file_service::{self, Compute, OffThread};
 use holdfast_tiers::archive::row_filter::RowFilter;
@@ -152,7 +153,7 @@ impl ChildLookup<'_> {
         let today = catalog.calendar().day_of(self.cut.parts.clock.now_ms() * 1_000);
         let needed = catalog.first_row_day(&table.name, today).unwrap_or(Day::MIN);
         ensure!(found.complete_from <= needed, "the archive lacks some of its rows, or there is no cold tier");
-        let are_readable = found.unreadable == 0
+        let are_readable = found.unreadable.is_empty()
             && logged.and_then(weights).unwrap_or_default().iter().all(|weight| as_unreadable(*weight).is_none());
         let has_all = are_readable && needed == Day::MIN && (places.deleted_keys.is_empty() || !table.has_owner());
         let is_parent = self.cut.deleting_links(self.child).next().is_some();

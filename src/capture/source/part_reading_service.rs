@@ -149,7 +149,10 @@ impl PartReader<'_> {
         let needed = counted.catalog.first_row_day(&table.name, today).unwrap_or(Day::MIN);
         let lacks_rows = |(partition, found): (PartitionId, &CountedTable)| {
             part.reaches(table, partition, parts.partitions)
-                && (found.unreadable != 0 || found.complete_from > needed || found.has_rejected || found.has_pushed)
+                && (!found.unreadable.is_empty()
+                    || found.complete_from > needed
+                    || found.has_rejected
+                    || found.has_pushed)
         };
         match partitions(parts).zip(&all).any(lacks_rows) {
             true => Err(SnapshotFailure::LostProgress("it has counted rows that no part can be compared with".into())),

@@ -86,6 +86,16 @@ impl CaptureParts {
             .of_source(&self.source.name)
             .with_zero_dates(captured.zero_dates)
             .with_archiver(self.archiver(captured))
+            .marking_values(self.known.get(&captured.table.name).reading.is_some_and(|it| it.marks_values))
+    }
+
+    /// Earlier releases cannot count such marks. A comparison would take an archived row's away, and joins and cascades have none.
+    pub fn can_mark_values(&self, captured: &CapturedTable) -> bool {
+        let has_sections =
+            |counted: &CountedSide| counted.owners.router.directories.borrow().cluster_version.has_sections();
+        self.counted.as_ref().is_some_and(has_sections)
+            && captured.table.history.archived_after_days().is_none()
+            && !self.is_linked(captured)
     }
 
     pub fn archiver(&self, captured: &CapturedTable) -> Archiver {

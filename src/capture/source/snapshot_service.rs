@@ -103,6 +103,7 @@ fn note_readings(parts: &CaptureParts, tables: &[CapturedTable], agreed_ms: Opti
 
 /// The table is followed from now on, and read beside the log.
 fn note_pending(parts: &CaptureParts, captured: &CapturedTable, began_ms: i64, stage: PendingStage) {
+    let marks_values = parts.can_mark_values(captured);
     parts.known.change(&captured.table.name, |table| {
         let never_read =
             || TableReading { captured_from: captured.table.history.captured_from(), ..TableReading::default() };
@@ -116,6 +117,7 @@ fn note_pending(parts: &CaptureParts, captured: &CapturedTable, began_ms: i64, s
             }),
             kept_key: table.found_kept_key.clone(),
             table_zone: Some(captured.table.zone.name().into()),
+            marks_values,
             was_read,
             captured_from,
             agreed_ms,
@@ -253,6 +255,7 @@ fn unread(parts: &CaptureParts, tables: &[CapturedTable]) -> Resume {
             }
             if let Some(reading) = &mut table.reading {
                 (reading.pending, reading.verified) = (None, None);
+                reading.marks_values = false;
                 if reading.rules.take().is_none() {
                     reading.suspicions.inserts.note_broken_reading();
                 }

@@ -102,7 +102,7 @@ codes! {
     OldRowAmbiguous "old-row-ambiguous":
         "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed, or while holdfast could not follow its log",
         "Give such rows their archived key, time and merchant, run `holdfast verify`, and change them back. \
-         Then, or if there are none, run `holdfast source NAME reread`.";
+         Then, or if there are none, pause the purge and run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":
         "a changed row has a label of an enum or set that its database may show damaged, and is not verified yet",
         "Wait: it is verified at once. If the label has an emoji, make the column a `varchar`.";

@@ -26,6 +26,8 @@ pub struct Doubt {
     pub hours_ms: Option<(i64, i64)>,
     /// Of partition keys. `None`: any.
     pub key_hashes: Option<Vec<u32>>,
+    /// Only values in this column of `table` are missing. `None`: whole rows may be.
+    pub column: Option<u16>,
     /// How many changes are missing, if that is known.
     pub changes: Option<u64>,
     /// Where they are in their source, if that is known.
@@ -56,7 +58,16 @@ impl Doubt {
     /// About all of a table or a metric table.
     pub fn new(code: DoubtCode, table: &str) -> Self {
         let table = table.to_owned();
-        Self { code, details: Vec::new(), table, hours_ms: None, key_hashes: None, changes: None, positions: None }
+        Self {
+            code,
+            details: Vec::new(),
+            table,
+            hours_ms: None,
+            key_hashes: None,
+            column: None,
+            changes: None,
+            positions: None,
+        }
     }
 
     /// A metric table has lost windows before this time, as its `keep_days` demands. That is no gap for queries that keep as few days. But

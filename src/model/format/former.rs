@@ -128,7 +128,7 @@ impl RecordEntry {
         let Self { source, table, span, hours_ms, changes, reason } = self;
         let (code, details) = read_reason(&reason);
         let positions = (span.from != span.to).then_some(SourceSpan { source, span });
-        Doubt { code, details, table, hours_ms, key_hashes, changes, positions }
+        Doubt { code, details, table, hours_ms, key_hashes, column: None, changes, positions }
     }
 }
 

@@ -117,6 +117,7 @@ impl TableCopy {
             table,
             source,
             keys: None,
+            plan: None,
             is_by_key: false,
             is_of_all_windows: !self.of.table.is_of_rows(),
             is_unconfirmed: catalog.table(table).is_some_and(|table| table.is_unconfirmed),

@@ -75,6 +75,12 @@ impl Dataflow {
         self.stages.indexes
     }
 
+    /// Does the view use this column of an input?
+    pub fn reads_column(&self, table: &str, column: usize) -> bool {
+        let scans = self.stages.scans.iter().filter(|scan| *scan.table.name == *table);
+        scans.flat_map(|scan| &scan.columns).any(|(_, place)| *place == column)
+    }
+
     /// Differs if stored entries might mean something else.
     pub fn layout(&self) -> String {
         let described = self.stages.list.iter().filter_map(|stage| match &stage.operator {

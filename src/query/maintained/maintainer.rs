@@ -243,7 +243,7 @@ impl<S: ViewStore> ViewMaintainer<S> {
             return Ok(Vec::new());
         };
         let ViewState { owed, left_out, .. } = &self.serving;
-        self.publisher.batches(now_ms, &PublishedState { view: &self.dataflow.view, news, owed, left_out })
+        self.publisher.batches(now_ms, &PublishedState { dataflow: &self.dataflow, news, owed, left_out })
     }
 
     /// Whether mq has taken the batch or not: the next listings show what counts.

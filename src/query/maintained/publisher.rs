@@ -9,9 +9,9 @@ use holdfast_model::block::Day;
 use holdfast_model::commit::Commit;
 use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::{Epoch, PartitionId, Tip};
-use holdfast_model::maintained_view::MaintainedView;
 use holdfast_model::view_batch::{ViewBatchStep, ViewQuality};
 
+use super::dataflow::Dataflow;
 use super::follower::{OwnerNews, REPLAY_MS, SILENT_MS};
 use super::owed::{DueRows, OwedRows};
 use super::tally::LeftOutRows;
@@ -49,7 +49,7 @@ impl SentStep {
 
 /// All that batches are made of, at one moment.
 pub struct PublishedState<'a> {
-    pub view: &'a MaintainedView,
+    pub dataflow: &'a Dataflow,
     /// Of all partitions.
     pub news: Vec<&'a OwnerNews>,
     pub owed: &'a OwedRows,
@@ -117,7 +117,7 @@ impl ViewPublisher {
         partition: PartitionId,
         mut quality: ViewQuality,
     ) -> Result<Batch> {
-        let (sent, table) = (&mut self.sent[usize::from(partition.0)], &state.view.table);
+        let (sent, table) = (&mut self.sent[usize::from(partition.0)], &state.dataflow.view.table);
         let DueRows { rows, are_all } = state.owed.due(partition)?;
         quality.doubts.extend((!are_all).then(|| Doubt::new(DoubtCode::ViewBeingComputed, &table.name)));
         let end = Tip::new(self.epoch, sent.as_ref().map_or(0, |sent| sent.step.end.number) + 1);
@@ -138,12 +138,13 @@ struct SharedInputs {
 
 impl SharedInputs {
     /// `None`: all inputs have an owner.
-    fn of(PublishedState { view, news, .. }: &PublishedState<'_>) -> Option<Self> {
+    fn of(PublishedState { dataflow, news, .. }: &PublishedState<'_>) -> Option<Self> {
+        let view = &dataflow.view;
         let inputs: Vec<usize> = (0..view.inputs.len()).filter(|input| !view.inputs[*input].has_owner()).collect();
         let mut doubts = Vec::new();
         for doubt in news.iter().flat_map(|news| inputs.iter().flat_map(|input| &news.doubts[*input])) {
             // Its keys are no owners.
-            add_doubt(&mut doubts, view, Doubt { key_hashes: None, ..doubt.clone() });
+            add_doubt(&mut doubts, dataflow, Doubt { key_hashes: None, ..doubt.clone() });
         }
         let commit = news[0].commit.filter(|first| news.iter().all(|news| news.commit == Some(*first)));
         let as_of_ms = news.iter().map(|news| news.as_of_ms).min().filter(|_| !inputs.is_empty())?;
@@ -152,20 +153,24 @@ impl SharedInputs {
 }
 
 /// A change of any day may change the view on any other, and nobody knows how many of its rows.
-fn add_doubt(all: &mut Vec<Doubt>, view: &MaintainedView, Doubt { code, details, key_hashes, .. }: Doubt) {
+fn add_doubt(all: &mut Vec<Doubt>, dataflow: &Dataflow, doubt: Doubt) {
+    let Doubt { code, details, table, key_hashes, column, .. } = doubt;
+    if column.is_some_and(|column| !dataflow.reads_column(&table, column.into())) {
+        return;
+    }
     let is_full = all.len() >= MOST_DOUBTS;
     match all.iter_mut().find(|known| known.code == code && (known.key_hashes == key_hashes || is_full)) {
         Some(known) if known.key_hashes != key_hashes => known.key_hashes = None,
         Some(_) => {}
-        None => all.push(Doubt { details, key_hashes, ..Doubt::new(code, &view.table.name) }),
+        None => all.push(Doubt { details, key_hashes, ..Doubt::new(code, &dataflow.view.table.name) }),
     }
 }
 
 fn quality(state: &PublishedState<'_>, shared: &Option<SharedInputs>, partition: PartitionId) -> ViewQuality {
-    let (view, news) = (state.view, state.news[usize::from(partition.0)]);
+    let (view, news) = (&state.dataflow.view, state.news[usize::from(partition.0)]);
     let mut doubts = shared.as_ref().map(|shared| shared.doubts.clone()).unwrap_or_default();
     let owned = view.inputs.iter().zip(&news.doubts).filter(|(input, _)| input.has_owner());
-    owned.flat_map(|(_, doubts)| doubts).for_each(|doubt| add_doubt(&mut doubts, view, doubt.clone()));
+    owned.flat_map(|(_, doubts)| doubts).for_each(|doubt| add_doubt(&mut doubts, state.dataflow, doubt.clone()));
     doubts.extend(state.left_out.doubts(&view.table.name, partition, state.news.len() as u16));
     // A new owner has days that its predecessor had removed.
     let ignored: Option<Day> = Some(state.owed.first_day(partition)).filter(|first| *first > news.view_first_day);

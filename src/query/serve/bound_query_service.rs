@@ -167,6 +167,7 @@ impl BoundQuery {
             table: &table.metric.table.name,
             source: catalog.only_source(&table.metric.table.name),
             keys: self.bound.scan.keys.as_deref(),
+            plan: Some(&self.prepared.plan),
             is_by_key: self.is_by_key,
             is_of_all_windows: !self.bound.scan.has_time_bound && (self.is_generated || !table.is_of_rows()),
             is_unconfirmed: table.metric.table.is_unconfirmed,

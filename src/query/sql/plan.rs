@@ -124,6 +124,22 @@ impl QueryPlan {
         own.chain(self.view.iter().flat_map(ViewUse::metric_columns).map(|(place, _)| place))
     }
 
+    /// Can values in this column of the source table change the answer?
+    pub fn depends_on_column(&self, column: usize) -> bool {
+        let metric = &self.table.metric;
+        if self.table.is_of_rows() {
+            let defined = metric.table.columns_of_rows();
+            return self.columns().any(|read| defined[read] == column);
+        }
+        // The window and the group's columns come first.
+        let aggregates =
+            self.columns().filter_map(|read| metric.aggregates.get(read.checked_sub(metric.group.len() + 1)?));
+        let mut exprs = aggregates.flat_map(|it| it.argument.iter().chain(&it.filter)).chain(&metric.filter);
+        metric.group.contains(&column)
+            || metric.zone_by == Some(column)
+            || exprs.any(|it| it.columns().contains(&column))
+    }
+
     /// Do rows of the answer depend on the time, beyond the windows that they are of?
     pub fn rows_depend_on_now(&self) -> bool {
         let grouping = self.grouping.iter().flat_map(|grouping| {

@@ -185,7 +185,9 @@ impl Partition {
         let sources = applied.delta(tables.iter().filter(is_captured).map(|(source, _)| source));
         let has_files = archive.files().iter().any(|file| *file.table == *table);
         let has_rows = has_files || archive.waiting().any(|(name, _)| **name == *table);
-        let (unreadable, has_rejected) = ledger.rejected(table, is_meant);
+        let unreadable = ledger.unreadable(table, is_meant);
+        let unreadable = unreadable.iter().filter(|(part, _)| !self.is_dropped(table, Some(*part))).collect();
+        let has_rejected = ledger.has_rejected(table);
         let is_empty = !has_rows && archive.complete_from(table) == Day::MIN;
         let complete_from = if self.has_cold { archive.complete_from(table) } else { Day::MAX };
         // Snapshots of earlier releases have only the index.

@@ -18,6 +18,7 @@ use holdfast_model::quality::Unavailable;
 use holdfast_model::row_choice::{self, RowChoices};
 use holdfast_model::suspicion::{SuspicionCause, SuspicionGap};
 use holdfast_model::topic_gap::TopicGap;
+use holdfast_model::unreadable::UnreadablePart;
 use holdfast_tiers::archive::FileError;
 use holdfast_tiers::cold::{self, BlockPlace};
 use holdfast_tiers::{SINKS, SinkHead, SinkName, TierError};
@@ -311,6 +312,8 @@ impl Partition {
 
     pub(super) fn quality_statement(&self) -> QualityStatement {
         let mut gaps = self.state.ledger.gaps(&self.state.applied);
+        let is_of_dropped = |note: &GapNote| self.is_dropped(&note.table, note.reason.unreadable_part());
+        gaps.retain(|gap| !gap.note.as_ref().is_some_and(is_of_dropped));
         let more = gaps.len().saturating_sub(self.settings.missing_most);
         gaps.truncate(self.settings.missing_most);
         let deficits = self.deficit_spans();
@@ -352,6 +355,12 @@ impl Partition {
         }
     }
 
+    /// Values of a dropped column are not captured, so no repair ends their gap. Nothing can use them.
+    pub(super) fn is_dropped(&self, table: &str, part: Option<UnreadablePart>) -> bool {
+        let column = part.and_then(UnreadablePart::column).zip(self.catalog.table(table));
+        column.is_some_and(|(column, table)| table.columns.get(usize::from(column)).is_some_and(|it| it.dropped))
+    }
+
     fn with_gaps_of_items(&self, gap: Doubt) -> Vec<Doubt> {
         let Some(table) = self.catalog.table(&gap.table) else { return vec![gap] };
         let mut gaps: Vec<_> = table.nested.iter().map(|nested| nested.gap(table, &gap)).collect();
@@ -381,12 +390,13 @@ impl Partition {
                 let code = match reason {
                     GapReason::LostByKv => DoubtCode::TrimmedByKv,
                     GapReason::Rejected => DoubtCode::RejectedRows,
-                    GapReason::Unreadable => DoubtCode::InvalidValues,
+                    GapReason::Unreadable(_) => DoubtCode::InvalidValues,
                     GapReason::Emptied => DoubtCode::TiersEmptied,
                     GapReason::Shed(_) => DoubtCode::Shed,
                 };
                 let hours_ms = hours.map(|(first, last)| (i64::from(first) * HOUR_MS, (i64::from(last) + 1) * HOUR_MS));
-                Doubt::new(code, &table).during(hours_ms).lacking(changes)
+                let column = reason.unreadable_part().and_then(UnreadablePart::column);
+                Doubt { column, ..Doubt::new(code, &table).during(hours_ms).lacking(changes) }
             }
             None => {
                 let code = match source.kind() {

@@ -160,7 +160,7 @@ impl Partition {
     fn lacks_changes(&self) -> bool {
         let gaps = self.state.ledger.gaps(&self.state.applied);
         let mut reasons = gaps.into_iter().map(|gap| gap.note.map(|note| note.reason));
-        let has_gap = reasons.any(|reason| !matches!(reason, Some(GapReason::Rejected | GapReason::Unreadable)));
+        let has_gap = reasons.any(|reason| !matches!(reason, Some(GapReason::Rejected | GapReason::Unreadable(_))));
         has_gap || self.withheld_reason().is_some() || self.deficit_spans() > 0
     }
 

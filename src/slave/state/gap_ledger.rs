@@ -12,6 +12,7 @@ use holdfast_model::first_rows::FirstRows;
 use holdfast_model::gap_note::{GapNote, GapReason};
 use holdfast_model::id::{BatchKind, SourceId};
 use holdfast_model::position::{Position, Span};
+use holdfast_model::unreadable::{UnreadableCounts, UnreadablePart};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ impl From<Vec<GapNote>> for GapLedger {
 }
 
 fn is_rejected(note: &GapNote) -> bool {
-    matches!(note.reason, GapReason::Rejected | GapReason::Unreadable)
+    matches!(note.reason, GapReason::Rejected | GapReason::Unreadable(_))
 }
 
 impl From<GapLedger> for Vec<GapNote> {
@@ -149,7 +150,7 @@ impl GapLedger {
         });
     }
 
-    /// Adds unreadable rows to those of their table. `weight` is the sum of their weights: of rows that were repaired or
+    /// Adds unreadable rows or values to those of their table. `weight` is the sum of their weights: of rows that were repaired or
     /// taken away it is negative, and without any left the note is gone.
     /// Each of a table's sources has its own sum.
     pub fn note_unreadable(
@@ -157,16 +158,18 @@ impl GapLedger {
         catalog: &Catalog,
         (source, span): (&SourceId, Span),
         table: &Arc<str>,
+        part: UnreadablePart,
         weight: i64,
     ) {
+        let reason = GapReason::Unreadable(part);
         let is_it = |note: &mut GapNote| {
             note.table == *table
-                && note.reason == GapReason::Unreadable
+                && note.reason == reason
                 && catalog.source_of(table, &note.source) == catalog.source_of(table, source)
         };
         let known: Vec<GapNote> = self.rejected.extract_if(.., is_it).collect();
         let before = known.iter().filter_map(|note| note.changes).fold(0, u64::wrapping_add);
-        let (source, table, reason) = (source.clone(), table.clone(), GapReason::Unreadable);
+        let (source, table) = (source.clone(), table.clone());
         // Removals may come first, so the sum is kept as a signed number.
         let changes = Some(before.wrapping_add_signed(weight)).filter(|left| *left != 0);
         let note = known.into_iter().next().unwrap_or(GapNote { source, span, table, hours: None, changes, reason });
@@ -178,12 +181,15 @@ impl GapLedger {
         self.rejected.retain(|note| *note.table != *table);
     }
 
-    /// The table's unreadable rows, and whether an earlier release has left out others.
-    pub fn rejected(&self, table: &str, is_meant: impl Fn(&SourceId) -> bool) -> (i64, bool) {
-        let of = |reason| self.rejected.iter().filter(move |note| *note.table == *table && note.reason == reason);
-        let unreadable =
-            of(GapReason::Unreadable).filter(|note| is_meant(&note.source)).filter_map(|note| note.changes);
-        (unreadable.map(u64::cast_signed).sum(), of(GapReason::Rejected).next().is_some())
+    /// Of the table's sources that are meant.
+    pub fn unreadable(&self, table: &str, is_meant: impl Fn(&SourceId) -> bool) -> UnreadableCounts {
+        let notes = self.rejected.iter().filter(|note| *note.table == *table && is_meant(&note.source));
+        notes.filter_map(|note| note.reason.unreadable_part().zip(note.changes.map(u64::cast_signed))).collect()
+    }
+
+    /// Has an earlier release left out rows of the table?
+    pub fn has_rejected(&self, table: &str) -> bool {
+        self.rejected.iter().any(|note| *note.table == *table && note.reason == GapReason::Rejected)
     }
 
     pub fn len(&self) -> usize {
@@ -223,7 +229,7 @@ impl GapLedger {
         }
         all.retain(|gap| gap.note.is_some() || !is_within_reading(applied, gap));
         for note in self.rejected.iter().chain(&self.emptied) {
-            let is_signed = note.reason == GapReason::Unreadable;
+            let is_signed = note.reason.unreadable_part().is_some();
             let changes = note.changes.map(|left| if is_signed { left.cast_signed().unsigned_abs() } else { left });
             let note = GapNote { changes, ..note.clone() };
             all.push(Gap { source: note.source.clone(), span: note.span, note: Some(note) });

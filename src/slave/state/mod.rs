@@ -41,8 +41,9 @@ use holdfast_model::position::{FULL_SPAN, Position, Span};
 
 use holdfast_model::receipt::RowOutcomes;
 use holdfast_model::request_rows::RequestRows;
-use holdfast_model::rows::{POSITION, WEIGHT, as_unreadable, body_schema, changes, decode_table_rows, weights};
+use holdfast_model::rows::{POSITION, WEIGHT, body_schema, changes, decode_table_rows, weights};
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::{UnreadableCounts, as_unreadable};
 use holdfast_model::view_batch::ViewBatchStep;
 use holdfast_tiers::archive::encoded_rows::EncodedRows;
 use holdfast_tiers::archive::rows_file;
@@ -469,14 +470,15 @@ impl AggregateState {
         Ok(rows.num_rows() as u64)
     }
 
-    /// Rows with values that cannot be read count nowhere; the ledger has their number.
+    /// Rows that are marked as unreadable count nowhere; the ledger has their number.
     fn set_unreadable_aside(&mut self, catalog: &Catalog, header: &BatchHeader, rows: RecordBatch) -> RecordBatch {
         let weights = rows.column_by_name(WEIGHT).map(|column| column.as_primitive::<Int64Type>().values());
         let Some(weights) = weights.filter(|all| all.iter().any(|weight| as_unreadable(*weight).is_some())) else {
             return rows;
         };
-        let sum = weights.iter().filter_map(|weight| as_unreadable(*weight)).sum();
-        self.ledger.note_unreadable(catalog, (&header.source, header.span), &header.table, sum);
+        for (part, sum) in UnreadableCounts::of(weights).iter() {
+            self.ledger.note_unreadable(catalog, (&header.source, header.span), &header.table, part, sum);
+        }
         self.undo.end(&header.source);
         let mask: Vec<bool> = weights.iter().map(|weight| as_unreadable(*weight).is_none()).collect();
         filter_record_batch(&rows, &mask.into()).expect("the mask has one bit for each row")

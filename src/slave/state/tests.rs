@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_model::block::BlockKey;
 use holdfast_model::rows::decode_rows;
-use holdfast_model::rows::unreadable;
+use holdfast_model::unreadable::unreadable;
 use proptest::prelude::*;
 
 use super::*;

@@ -3,7 +3,7 @@ use holdfast_model::batch::BatchTime;
 use holdfast_model::doubt::{Doubt, DoubtCode};
 use holdfast_model::id::Tip;
 use holdfast_model::position::Span;
-use holdfast_model::rows::unreadable;
+use holdfast_model::unreadable::unreadable;
 use holdfast_model::view_batch::{ViewBatchStep, ViewQuality};
 
 use super::*;

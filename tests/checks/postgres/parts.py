@@ -160,7 +160,7 @@ def a_new_tenant_is_parked_until_it_is_published(shop: Shop) -> None:
 def a_tenants_unreadable_row_goes_with_it(shop: Shop) -> None:
     use_tenants(shop)
     shop.launch()
-    shop.holdfast.until("the doubt", lambda: "invalid-values" in str(shop.holdfast.query("select id from orders")))
+    shop.holdfast.until("the doubt", lambda: "invalid-values" in str(shop.holdfast.query("select * from orders")))
     shop.run("drop schema t1 cascade")
     has_each_tenants_rows(shop)
 

@@ -1,5 +1,6 @@
 """Values and names reach holdfast as texts, in two ways: by `copy`, and in the log. Both have to give the same."""
 
+import time
 from decimal import Decimal
 
 from tests.checks.harness import Json
@@ -17,6 +18,7 @@ from tests.checks.postgres.captured_shop import (
     full,
     require,
 )
+from tests.checks.postgres.witness import as_of
 
 UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 TEXTS = ["", " ", "\\N", "\\.", "NULL", "a\tb\nc\r\\d\b\f\v\x01", "'\",", "🍕é网 "]
@@ -117,11 +119,12 @@ def unreadable(kind: str, captured_as: str, *texts: str) -> None:
     @case(PLAIN + f"alter table orders add odd {kind}", f"a {kind} that does not fit is missing until it is repaired")
     def steps(shop: Shop) -> None:
         def is_missing_until_repaired() -> None:
-            others = "select id from orders order by id"
-            shop.holdfast.until("the other rows", lambda: shop.holdfast.query(others)["rows"] == [[2], [3]])
-            shop.holdfast.until("the gap", lambda: not any(shop.ask(query)["quality"]["exact"] for query in QUERIES))
-            shop.run("update orders set odd = null")
             shop.agrees()
+            answer = shop.holdfast.query("select id, odd from orders order by id")
+            require(answer["rows"] == [[1, None], [2, None], [3, None]], f"the rows are {answer['rows']}")
+            require(not answer["quality"]["exact"], "the answer is exact without the value")
+            shop.run("update orders set odd = null")
+            shop.holdfast.exact("select odd from orders", every=0.1)
 
         shop.columns["odd"] = captured_as
         shop.run(f"update orders set odd = '{texts[0]}' where id = 1")
@@ -136,6 +139,92 @@ unreadable("numeric", "decimal(12,2)", "0.125", "NaN", "-Infinity", "1e10", "1e1
 unreadable("float8", "double", "NaN", "Infinity")
 unreadable("timestamptz", "timestamp", "2026-01-01 BC", "infinity", "294276-01-01")
 unreadable("date", "date", "2026-01-01 BC", "-infinity", "5874897-01-01")
+
+
+USES_OF_FEES = """
+[[metric]]
+name = "fees"
+table = "orders"
+select = ["sum(amount) as total", "sum(fee) as fees", "count(*) filter (where fee > 0) as charged"]
+windows = ["day"]
+[[metric]]
+name = "charged"
+table = "orders"
+where = "fee > 0"
+select = ["count(*) as n"]
+windows = ["day"]
+[[metric]]
+name = "by_fee"
+table = "orders"
+group_by = ["fee"]
+select = ["count(*) as n"]
+windows = ["day"]
+[[view]]
+name = "all_sales"
+maintained = true
+owner = "shop"
+time = "at"
+sql = "select shop, at, amount from orders"
+[[view]]
+name = "charged_sales"
+maintained = true
+owner = "shop"
+time = "at"
+sql = "select shop, at, amount from orders where fee > 0"
+"""
+WITHOUT_FEES = [
+    "select count(*) from orders",
+    "select sum(total) from fees_day",
+    "select sum(amount) from all_sales",
+    "select count(*) from orders a join orders b on a.id = b.id and a.amount = b.amount",
+]
+WITH_FEES = [
+    "select * from orders",
+    "select count(*) from orders where fee is null",
+    "select id from orders order by fee limit 1",
+    "select sum(fees) from fees_day",
+    "select sum(total) from fees_day where charged > 0",
+    "select shop from fees_day group by shop having sum(charged) > 0",
+    "select sum(n) from charged_day",
+    "select sum(n) from by_fee_day",
+    "select sum(amount) from charged_sales",
+    "select count(*) from orders a join orders b on a.id = b.id and a.fee = b.fee",
+]
+
+
+def doubts_only(shop: Shop, doubted: list[str]) -> None:
+    now = time.time()
+
+    def trouble() -> str | None:
+        for query in WITHOUT_FEES + WITH_FEES:
+            quality = shop.holdfast.query(query)["quality"]
+            codes = {part["code"] for part in quality["missing"] + quality["unavailable"]}
+            if codes != ({"invalid-values"} if query in doubted else set()) or as_of({"quality": quality}) <= now:
+                return f"{query}: {quality}"
+        return None
+
+    shop.holdfast.wait("the doubts", trouble)
+
+
+@case(PLAIN + "alter table orders add fee numeric default 1; update orders set fee = 'NaN' where id = 1")
+def an_unreadable_value_puts_in_doubt_only_what_uses_its_column(shop: Shop) -> None:
+    shop.columns["fee"], shop.other_tables = "decimal(12,2)", USES_OF_FEES
+    shop.start()
+    doubts_only(shop, WITH_FEES)
+    with shop.without_reread(), shop.killed():
+        shop.run("update orders set shop = 3 where id = 1", "update orders set fee = 'Infinity' where id = 2")
+    doubts_only(shop, WITH_FEES)
+    shop.holdfast.command("verify")
+    shop.holdfast.command("source", "shop", "reread")
+    shop.holdfast.until("the reading", shop.readings)
+    doubts_only(shop, WITH_FEES)
+    shop.run("delete from orders where id = 1", "update orders set fee = 2 where id = 2")
+    doubts_only(shop, [])
+    # Without its time, the whole row is missing.
+    shop.run("insert into orders (id, shop, status, amount, at, fee) values (9, 1, 'new', 1, 'infinity', 'NaN')")
+    doubts_only(shop, WITHOUT_FEES + WITH_FEES)
+    shop.run("delete from orders where id = 9")
+    doubts_only(shop, [])
 
 
 def encoded(encoding: str) -> None:

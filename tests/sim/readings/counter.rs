@@ -129,7 +129,7 @@ impl Handler<ReadCounted> for Owners {
             is_empty: counted.batches.is_empty(),
             has_pushed: false,
             complete_from: Day::MIN,
-            unreadable: 0,
+            unreadable: Default::default(),
             has_rejected: false,
             rows: read.with_rows.then(rows),
         })

@@ -25,7 +25,9 @@ const UNAVAILABLE: [&str; 2] = ["__debezium_unavailable_value", "X19kZWJleml1bV9
 const WHOLE_ROWS: &str = "give the table `replica identity full`, or binlog_row_image=FULL, and take a new snapshot";
 
 const DISPUTED: &str = "its key was last in another partition or table, with another merchant or a delete, and nothing orders \
-    the two. If partitions were added, take a new snapshot. If tables repeat their keys, add the merchant to `key`";
+    the two. That happens after partitions are added. If tables repeat their keys, add the merchant to `key`";
+const MAY_HAVE_MOVED: &str =
+    "its row may be counted under another merchant, by a message that was gone before merchants were kept";
 
 /// All that decides how messages become rows.
 #[derive(Debug, Clone)]
@@ -132,7 +134,14 @@ impl<'a> ChangeReader<'_, 'a> {
         rows: &mut Vec<(i64, ColumnValues<'a>)>,
     ) -> Result<(), ChangeFault> {
         let before = match earlier {
-            EarlierOwner::Unknown => return self.read(change, rows),
+            EarlierOwner::Unknown => {
+                let read = self.read(change, rows);
+                // In plain JSON, a new row looks like one that has moved.
+                let may_have_moved = self.rules.format == MessageFormat::Json
+                    && !matches!(change, MessageChange::Delete(_))
+                    && rows.iter().all(|(weight, _)| *weight != -1);
+                return if may_have_moved { Err(MAY_HAVE_MOVED.to_owned().into()) } else { read };
+            }
             EarlierOwner::Disputed => return Err(DISPUTED.to_owned().into()),
             EarlierOwner::NotCounted => None,
             EarlierOwner::Was(owner) => {

@@ -72,6 +72,9 @@ pub struct TopicProgress {
     /// Rows without a key were counted by earlier rules, and nothing can replace them.
     is_outdated: bool,
     pub unreadable: Vec<UnreadableMessage>,
+    /// The first change whose earlier merchant was not kept. Reading it again does not end that: the kept merchants are later ones by then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unknown_owner: Option<UnreadableMessage>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -276,6 +279,13 @@ impl TopicProgress {
             );
             gaps.push((TopicGap::Unreadable, what));
         }
+        if let Some(UnreadableMessage { partition, offset, reason, .. }) = &self.unknown_owner {
+            let what = format!(
+                "has changes that cannot be counted, first in partition {partition} at offset {offset}: {reason}. To count them, \
+                 {NEW_SNAPSHOT}. Plain and unwrapped messages mark no snapshot, so delete their topic first. `pass` does without them"
+            );
+            gaps.push((TopicGap::Unreadable, what));
+        }
         let outdated = "cannot be read again with the new settings: messages are gone, and rows without a key cannot be \
                         replaced. `pass` leaves the earlier rows as they are";
         gaps.extend(self.is_outdated.then(|| (TopicGap::Unreadable, outdated.to_owned())));
@@ -329,6 +339,7 @@ impl TableProgress {
     pub fn pass(&mut self) {
         for topic in self.topics.values_mut() {
             topic.unreadable.clear();
+            topic.unknown_owner = None;
             for lane in topic.lanes.values_mut() {
                 lane.unnamed = None;
                 lane.repeats.pass();

@@ -16,7 +16,7 @@ use super::decode::json::{RawJson, RawObject};
 use super::decode::value::ColumnValue;
 use super::decode::{DecodedMessage, MessageChange, MessageDecoder, MessageFormat, MessagePart, TopicMessage};
 use super::entry::TopicEntry;
-use super::kept_owners::{MessageOrigin, OwnerLookup};
+use super::kept_owners::{EarlierOwner, MessageOrigin, OwnerLookup};
 use super::keyed_rows::{ChangeFault, ChangeReader, RowRules, unknown_old_value};
 use super::progress::{TableProgress, TopicProgress, UnreadableMessage};
 use super::snapshots::MessagePlace;
@@ -196,9 +196,13 @@ impl TopicReader {
             let position = if rules.table.key.is_empty() { lane.position() } else { lane.moment() }.plus(number);
             let (types, may_invent) = (&*decoded.types, decoded.may_invent);
             let mut reader = ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns };
+            let mut is_owner_unsure = false;
             let mut read = match owners.as_mut().and_then(|owners| Some((owners, reader.kept_key(change)?))) {
                 Some((owners, row)) => match owners.replace(&row, matches!(change, MessageChange::Delete(_)), origin) {
-                    Ok(earlier) => reader.read_kept(change, row, earlier, &mut rows),
+                    Ok(earlier) => {
+                        is_owner_unsure = matches!(earlier, EarlierOwner::Unknown | EarlierOwner::Disputed);
+                        reader.read_kept(change, row, earlier, &mut rows)
+                    }
                     Err(error) => return self.index_failure = Some(error),
                 },
                 None => reader.read(change, &mut rows),
@@ -221,6 +225,10 @@ impl TopicReader {
             }
             match read {
                 Ok(()) => self.changes += 1,
+                Err(ChangeFault { reason, row: None }) if is_owner_unsure => {
+                    let TopicMessage { partition, offset, .. } = *message;
+                    topic.unknown_owner.get_or_insert(UnreadableMessage { partition, offset, reason, row: None });
+                }
                 Err(fault) => self.note(topic, message, fault),
             }
         }

@@ -70,6 +70,48 @@ fn i1_without_its_index_a_table_is_counted_again_or_says_which_merchants_it_lack
     assert!(!shop.first_answer(SALES, |_| true).exact);
 }
 
+/// Its first row was counted, and its message was gone, before merchants were kept.
+fn keeping_too_late(topic: &Topic, format: &str) -> Shop {
+    let shop = Shop::start(&topic.config(format).replace("[capture]", "[capture]\nsave = '100ms'"));
+    shop.has("1 1 1");
+    shop.restart(|sandbox| {
+        topic.expire();
+        sandbox.configure(&keeping(topic).replace("'debezium'", &format!("'{format}'")));
+    })
+}
+
+#[test]
+fn i1_a_change_of_an_unknown_merchant_stays_missing_when_it_is_read_again() {
+    let Some(topic) = Topic::new("late-owners", 1, &[]) else { return };
+    topic.send(&[created(row(1, 1, 1))]);
+    let shop = keeping_too_late(&topic, "debezium");
+    topic.send(&[deleted(1)]);
+    shop.lacks(UNREADABLE, "it does not say which 'shop'");
+    shop.order("reread");
+    topic.send(&[created(row(2, 2, 2))]);
+    eventually("it is read again", WITHIN, || shop.lacks(UNREADABLE, "at offset 1") == "1 1 1, 2 1 2");
+}
+
+#[test]
+fn i1_an_unwrapped_row_that_may_have_moved_is_in_doubt_until_its_topic_begins_anew() {
+    let Some(mut topic) = Topic::new("late-unwrapped", 1, &[]) else { return };
+    let of_shop = |shop| with(row(1, shop, 1), "__deleted", "false");
+    topic.send(&[of_shop(1)]);
+    let shop = keeping_too_late(&topic, "json");
+    topic.send(&[of_shop(2)]);
+    shop.lacks(UNREADABLE, "delete their topic first");
+    let shop = shop.restart(|_| {
+        topic.delete();
+        topic.create(1, &[]);
+        topic.send(&[of_shop(2)]);
+    });
+    shop.lacks("has lost messages", "created again");
+    shop.order("reread");
+    shop.has("2 1 1");
+    topic.send(&[of_shop(3)]);
+    shop.has("3 1 1");
+}
+
 #[test]
 fn i1_a_key_that_moves_to_an_added_partition_with_another_merchant_is_not_guessed() {
     let Some(mut topic) = Topic::new("moved-owners", 1, &[]) else { return };

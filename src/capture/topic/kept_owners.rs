@@ -58,8 +58,15 @@ pub struct KeptOwners<I> {
 
 /// As a message's reader needs it.
 pub trait OwnerLookup: Send {
-    /// Notes that the row has this key and merchant now, or is deleted. After an error the index is of no use.
-    fn replace(&mut self, row: &[ColumnValue<'_>], is_deleted: bool, origin: MessageOrigin) -> Result<EarlierOwner>;
+    /// Tells `count` under which merchant the row was counted. If that gives true, notes that it has this key and merchant now, or is
+    /// deleted. After an error the index is of no use.
+    fn replace(
+        &mut self,
+        row: &[ColumnValue<'_>],
+        is_deleted: bool,
+        origin: MessageOrigin,
+        count: &mut dyn FnMut(EarlierOwner) -> bool,
+    ) -> Result<()>;
 }
 
 impl RowOwner {
@@ -77,6 +84,14 @@ impl RowOwner {
             Self::Text(text) => owner_hash(KeyValue::Text(text)),
             Self::Deleted | Self::Null => 0,
         }
+    }
+
+    /// It was kept `from` one message, and another one gives the row a `later` owner.
+    fn before(self, from: MessageOrigin, later: &Self, origin: MessageOrigin) -> EarlierOwner {
+        // A row that moves to another partition of its database is deleted first, in the same lane.
+        let is_in_order = (from.topic, from.partition) == (origin.topic, origin.partition)
+            && (from.table == origin.table || origin.table == 0 || self == Self::Deleted);
+        if is_in_order || self == *later { self.earlier() } else { EarlierOwner::Disputed }
     }
 
     fn earlier(self) -> EarlierOwner {
@@ -115,31 +130,34 @@ impl<I: JoinEntries> KeptOwners<I> {
 }
 
 impl<I: JoinEntries + Send> OwnerLookup for KeptOwners<I> {
-    fn replace(&mut self, row: &[ColumnValue<'_>], is_deleted: bool, origin: MessageOrigin) -> Result<EarlierOwner> {
+    fn replace(
+        &mut self,
+        row: &[ColumnValue<'_>],
+        is_deleted: bool,
+        origin: MessageOrigin,
+        count: &mut dyn FnMut(EarlierOwner) -> bool,
+    ) -> Result<()> {
         let slot = self.layout.slot(&[], &Vec::from_iter(row.iter().map(ColumnValue::cell)));
         let owner = if is_deleted { RowOwner::Deleted } else { RowOwner::of(&row[self.owner_column]) };
         let tag =
             RowTag { state: JoinedState::Readable, spelling: 0, owner: if self.has_owner { owner.hash() } else { 0 } };
         let is_erased = self.erased.has(tag.owner);
-        let (earlier, now) = (self.find(slot)?, (origin, owner));
-        if earlier.as_ref() != Some(&now) {
+        let kept = self.find(slot)?;
+        let is_same = kept.as_ref().is_some_and(|(from, earlier)| *from == origin && *earlier == owner);
+        let earlier = match kept {
+            Some((from, earlier)) => earlier.before(from, &owner, origin),
+            // Its rows count nowhere, so it may as well have stayed.
+            None if is_erased => owner.clone().earlier(),
+            None if self.is_whole => EarlierOwner::NotCounted,
+            None => EarlierOwner::Unknown,
+        };
+        if count(earlier) && !is_same {
             self.found.iter().for_each(|entry| self.index.add(entry.negated()));
             self.found.clear();
-            self.found.push_row(slot, tag, &DefaultOptions::new().serialize(&now)?, 1);
+            self.found.push_row(slot, tag, &DefaultOptions::new().serialize(&(origin, owner))?, 1);
             self.found.iter().filter(|_| !is_erased).for_each(|entry| self.index.add(entry));
         }
-        let Some((from, earlier)) = earlier else {
-            return Ok(match () {
-                // Its rows count nowhere, so it may as well have stayed.
-                () if is_erased => now.1.earlier(),
-                () if self.is_whole => EarlierOwner::NotCounted,
-                () => EarlierOwner::Unknown,
-            });
-        };
-        // A row that moves to another partition of its database is deleted first, in the same lane.
-        let is_in_order = (from.topic, from.partition) == (origin.topic, origin.partition)
-            && (from.table == origin.table || origin.table == 0 || earlier == RowOwner::Deleted);
-        Ok(if is_in_order || earlier == now.1 { earlier.earlier() } else { EarlierOwner::Disputed })
+        Ok(())
     }
 }
 
@@ -169,7 +187,10 @@ mod tests {
     fn change(owners: &mut KeptOwners<JoinMemtable>, shop: Option<i64>, origin: MessageOrigin) -> EarlierOwner {
         let mut row = vec![int(7); 3];
         row[owners.owner_column] = shop.map_or(ColumnValue::NULL, int);
-        owners.replace(&row, shop.is_none(), origin).expect("memory does not fail")
+        let mut found = None;
+        let mut count = |earlier| *found.insert(earlier) != Disputed;
+        owners.replace(&row, shop.is_none(), origin, &mut count).expect("memory does not fail");
+        found.expect("it is told")
     }
 
     #[test]
@@ -187,7 +208,8 @@ mod tests {
             change(&mut all, Some(1), FIRST);
             assert_eq!(change(&mut all, Some(1), other), Was(int(1)));
             assert_eq!(change(&mut all, Some(2), FIRST), Disputed);
-            assert_eq!(change(&mut all, None, other), Disputed);
+            assert_eq!(change(&mut all, Some(2), FIRST), Disputed, "what is not counted is not kept");
+            assert_eq!(change(&mut all, None, other), Was(int(1)));
             let after_delete = if other.partition == FIRST.partition { NotCounted } else { Disputed };
             assert_eq!(change(&mut all, Some(1), FIRST), after_delete);
         }

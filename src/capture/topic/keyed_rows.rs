@@ -26,7 +26,7 @@ const WHOLE_ROWS: &str = "give the table `replica identity full`, or binlog_row_
 
 const DISPUTED: &str = "its key was last in another partition or table, with another merchant or a delete, and nothing orders \
     the two. That happens after partitions are added. If tables repeat their keys, add the merchant to `key`";
-const MAY_HAVE_MOVED: &str =
+const UNKNOWN_OWNER: &str =
     "its row may be counted under another merchant, by a message that was gone before merchants were kept";
 
 /// All that decides how messages become rows.
@@ -60,8 +60,7 @@ impl RowRules {
     pub fn digest(&self) -> u64 {
         let describe = |(it, unit): (&Column, _)| serde_json::json!([it.name, it.from, it.kind, it.dropped, unit]);
         let columns: Vec<_> = self.table.columns.iter().zip(&self.units).map(describe).collect();
-        let described = serde_json::json!([self.format, self.zone.name(), columns]).to_string();
-        xxh3_64((described + if self.keeps_owners { " keeps owners" } else { "" }).as_bytes())
+        xxh3_64(serde_json::json!([self.format, self.zone.name(), columns]).to_string().as_bytes())
     }
 
     pub fn row_hash(&self, row: &[ColumnValue<'_>]) -> u64 {
@@ -129,7 +128,7 @@ impl<'a> ChangeReader<'_, 'a> {
     pub fn read_kept(
         &mut self,
         change: &MessageChange<'a>,
-        key: ColumnValues<'a>,
+        key: &[ColumnValue<'a>],
         earlier: EarlierOwner,
         rows: &mut Vec<(i64, ColumnValues<'a>)>,
     ) -> Result<(), ChangeFault> {
@@ -137,15 +136,15 @@ impl<'a> ChangeReader<'_, 'a> {
             EarlierOwner::Unknown => {
                 let read = self.read(change, rows);
                 // In plain JSON, a new row looks like one that has moved.
-                let may_have_moved = self.rules.format == MessageFormat::Json
-                    && !matches!(change, MessageChange::Delete(_))
-                    && rows.iter().all(|(weight, _)| *weight != -1);
-                return if may_have_moved { Err(MAY_HAVE_MOVED.to_owned().into()) } else { read };
+                let may_have_moved =
+                    self.rules.format == MessageFormat::Json && rows.iter().all(|(weight, _)| *weight != -1);
+                let lacks_old_row = read.as_ref().is_err_and(|fault| fault.row.is_none());
+                return if may_have_moved || lacks_old_row { Err(UNKNOWN_OWNER.to_owned().into()) } else { read };
             }
             EarlierOwner::Disputed => return Err(DISPUTED.to_owned().into()),
             EarlierOwner::NotCounted => None,
             EarlierOwner::Was(owner) => {
-                let mut before = key.clone();
+                let mut before = key.to_vec();
                 before[self.rules.table.partition_by] = owner;
                 Some(before)
             }
@@ -163,9 +162,9 @@ impl<'a> ChangeReader<'_, 'a> {
         if left.is_some_and(|left| self.rules.table.key.iter().any(|at| left[*at] != key[*at])) {
             return Err("an update has changed its key, which keep_owners cannot follow".to_owned().into());
         }
-        let stays = before.as_ref() == Some(&key);
+        let stays = before.as_deref() == Some(key);
         rows.extend(before.filter(|_| !stays).map(|before| (-1, before)));
-        self.keyed_upsert(&key, (new, old), stays, rows)
+        self.keyed_upsert(key, (new, old), stays, rows)
     }
 
     /// As `upsert`. A fault names the row by its `key`.

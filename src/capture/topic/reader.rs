@@ -197,16 +197,23 @@ impl TopicReader {
             let (types, may_invent) = (&*decoded.types, decoded.may_invent);
             let mut reader = ChangeReader { rules, types, key, may_invent, seen: &mut lane.columns };
             let mut is_owner_unsure = false;
-            let mut read = match owners.as_mut().and_then(|owners| Some((owners, reader.kept_key(change)?))) {
-                Some((owners, row)) => match owners.replace(&row, matches!(change, MessageChange::Delete(_)), origin) {
-                    Ok(earlier) => {
+            let mut read = Ok(());
+            match owners.as_mut().and_then(|owners| Some((owners, reader.kept_key(change)?))) {
+                Some((owners, row)) => {
+                    let mut count = |earlier| {
                         is_owner_unsure = matches!(earlier, EarlierOwner::Unknown | EarlierOwner::Disputed);
-                        reader.read_kept(change, row, earlier, &mut rows)
+                        read = reader.read_kept(change, &row, earlier, &mut rows);
+                        // A row stays where it was counted, unless its next message is to replace this one.
+                        !rows.is_empty() || !matches!(read, Err(ChangeFault { row: None, .. }))
+                    };
+                    if let Err(error) =
+                        owners.replace(&row, matches!(change, MessageChange::Delete(_)), origin, &mut count)
+                    {
+                        return self.index_failure = Some(error);
                     }
-                    Err(error) => return self.index_failure = Some(error),
-                },
-                None => reader.read(change, &mut rows),
-            };
+                }
+                None => read = reader.read(change, &mut rows),
+            }
             let out = self.lanes.entry((message.topic.clone(), message.partition));
             let out = out.or_insert_with(|| LaneRows::new(rules, self.partitions, lane.published()));
             for (weight, values) in rows.drain(..) {

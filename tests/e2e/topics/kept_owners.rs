@@ -86,7 +86,7 @@ fn i1_a_change_of_an_unknown_merchant_stays_missing_when_it_is_read_again() {
     topic.send(&[created(row(1, 1, 1))]);
     let shop = keeping_too_late(&topic, "debezium");
     topic.send(&[deleted(1)]);
-    shop.lacks(UNREADABLE, "it does not say which 'shop'");
+    shop.lacks(UNREADABLE, "may be counted under another merchant");
     shop.order("reread");
     topic.send(&[created(row(2, 2, 2))]);
     eventually("it is read again", WITHIN, || shop.lacks(UNREADABLE, "at offset 1") == "1 1 1, 2 1 2");
@@ -110,6 +110,9 @@ fn i1_an_unwrapped_row_that_may_have_moved_is_in_doubt_until_its_topic_begins_an
     shop.has("2 1 1");
     topic.send(&[of_shop(3)]);
     shop.has("3 1 1");
+    let shop = shop.restart(|sandbox| sandbox.configure(&topic.config("json")));
+    topic.send(&[with(row(2, 3, 2), "__deleted", "false")]);
+    shop.has("3 2 3");
 }
 
 #[test]
@@ -123,6 +126,10 @@ fn i1_a_key_that_moves_to_an_added_partition_with_another_merchant_is_not_guesse
     shop.has("1 2 6");
     topic.send_to(1, &[updated(2, 2, 2)]);
     shop.lacks(UNREADABLE, "nothing orders the two");
+    shop.order("pass");
+    shop.has("1 2 6");
+    topic.send_to(1, &[updated(2, 2, 8)]);
+    assert_eq!(shop.lacks(UNREADABLE, "nothing orders the two"), "1 2 6");
 }
 
 #[test]

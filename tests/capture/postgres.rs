@@ -11,6 +11,7 @@ fn i1_the_main_traps_make_no_answer_wrong_and_do_the_database_no_harm() {
     let server = ["harm.", "lost_logs.", "no_harm", "yields", "rewritten", "tls"];
     let tables = [
         "every_type",
+        "unreadable_row_that_is_purged",
         "only_what_uses_its_column",
         "not_archived",
         "no_reread_for_a_new",

@@ -38,7 +38,12 @@ pub struct ComparedRows {
 impl ComparedRows {
     /// `rows`: the table's columns, the weight, and perhaps more. Gives those that are compared, with columns and weight; and the sums of
     /// those that are marked as unreadable.
-    pub fn select(&self, table: &Table, rows: &RecordBatch) -> Result<(RecordBatch, UnreadableCounts), ArrowError> {
+    pub fn select(
+        &self,
+        table: &Table,
+        side: ComparedSide,
+        rows: &RecordBatch,
+    ) -> Result<(RecordBatch, UnreadableCounts), ArrowError> {
         let rows =
             RecordBatch::try_new(body_schema(table, true, false), rows.columns()[..=table.columns.len()].to_vec())?;
         let rows = match &self.part {
@@ -47,8 +52,10 @@ impl ComparedRows {
         };
         let weights = weights(&rows).unwrap_or_default();
         let unreadable = UnreadableCounts::of(weights);
+        // Such a row shows that an old one with its key is not archived.
+        let keeps_unreadable = side == ComparedSide::Database && table.history.archives();
         let is_compared = |(time, weight): (Option<RowTime>, &i64)| {
-            Some(as_unreadable(*weight).is_none() && time.is_none_or(|time| time >= self.from))
+            Some((keeps_unreadable || as_unreadable(*weight).is_none()) && time.is_none_or(|time| time >= self.from))
         };
         let mask: BooleanArray = row_times(rows.column(table.time)).into_iter().zip(weights).map(is_compared).collect();
         let rows = rows_file::without_keys(table, &filter_record_batch(&rows, &mask)?, &self.deleted_keys)?;

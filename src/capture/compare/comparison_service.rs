@@ -191,7 +191,7 @@ impl TableComparison {
         self.run(move |Sides { table, file, partitions, from, has_unreadable, .. }| {
             for (partition, rows) in batches {
                 let sides = &mut partitions[usize::from(partition.0)];
-                let (rows, unreadable) = sides.compared.select(table, &rows)?;
+                let (rows, unreadable) = sides.compared.select(table, side, &rows)?;
                 *has_unreadable |= !unreadable.is_empty();
                 sides.unreadable.add(&if side == ComparedSide::Database { unreadable } else { unreadable.negated() });
                 let rows = from.as_ref().map_or(Ok(rows.clone()), |from| from.rows_where_above(&rows, false))?;
@@ -287,7 +287,10 @@ impl TableComparison {
                 }
             }
             let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable.clone());
-            Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous: false })
+            // Only the number of such rows is known, so those that are gone may have been purged.
+            let is_ambiguous =
+                table.history.archives() && unreadable.iter().any(|(part, count)| part.column().is_none() && count < 0);
+            Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous })
         })
         .await
     }

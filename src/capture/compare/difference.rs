@@ -33,7 +33,7 @@ pub struct ComparedDifference {
     pub is_ambiguous: bool,
 }
 
-/// Both sides and the result have the table's columns and the weight.
+/// Both sides and the result have the table's columns and the weight. An unreadable row may replace an old one, but is not in the result.
 pub fn difference(
     table: &Table,
     (database, counted): (&[RecordBatch], &[RecordBatch]),
@@ -48,10 +48,13 @@ pub fn difference(
         false => RowHashes::default(),
     };
     let mut order: Vec<usize> = (0..all.num_rows()).collect();
-    order.sort_unstable_by_key(|row| (keys.row(*row), values.row(*row)));
+    let is_readable = |row: usize| as_unreadable(weights[row]).is_none();
+    let content = |row: usize| (is_readable(row), values.row(row));
+    order.sort_unstable_by_key(|row| (keys.row(*row), content(*row)));
+    let weight = |row: &usize| as_unreadable(weights[*row]).unwrap_or(weights[*row]);
     let version = |same: &[usize]| {
         let sum = |of_database: bool| -> i64 {
-            same.iter().filter(|row| (**row < in_database) == of_database).map(|row| weights[*row]).sum()
+            same.iter().filter(|row| (**row < in_database) == of_database).map(weight).sum()
         };
         let time = times[same[0]];
         // A change was taken back from a chunk that lacks its row. If the row is old, it was archived in between.
@@ -62,9 +65,9 @@ pub fn difference(
     let (mut kept, mut changes, mut versions) = (Vec::new(), Vec::new(), Vec::new());
     let mut is_ambiguous = false;
     for of_key in order.chunk_by(|one, next| keys.row(*one) == keys.row(*next)) {
-        versions.extend(of_key.chunk_by(|one, next| values.row(*one) == values.row(*next)).map(version));
+        versions.extend(of_key.chunk_by(|one, next| content(*one) == content(*next)).map(version));
         is_ambiguous |= archived.keep(table, &hashes, &mut versions);
-        for version in versions.drain(..).filter(|version| version.lacking != 0) {
+        for version in versions.drain(..).filter(|version| version.lacking != 0 && is_readable(version.row)) {
             kept.push(version.row as u32);
             changes.push(version.lacking);
         }

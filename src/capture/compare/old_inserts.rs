@@ -2,6 +2,8 @@
 //!
 //! Invariant: while the time is known, only a cut with such old rows is looked at row by row. An update may raise the doubt, but is no insert.
 
+use std::collections::HashSet;
+
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::Decimal128Type;
@@ -10,6 +12,7 @@ use holdfast_model::block::Day;
 use holdfast_model::rows::weights;
 use holdfast_model::schema::Table;
 use holdfast_model::table_history::{RowTime, row_times};
+use holdfast_model::unreadable::as_unreadable;
 use holdfast_model::window::DAY_US;
 
 use super::archiving_rule::{CLOCK_SLACK_US, identities, traces};
@@ -30,6 +33,8 @@ pub struct OldInserts {
     pub unsure_times: Vec<RowTime>,
     /// The rows that it takes back, and that may be old.
     pub changed: Vec<KeyAtTime>,
+    /// An unreadable row may have been purged. It has never counted, and nothing can repair it now.
+    pub has_lost_row: bool,
 }
 
 /// The day in UTC before which all rows are that were archived by then.
@@ -57,6 +62,7 @@ impl OldInserts {
                 rows: Vec::new(),
                 unsure_times: times.clone().collect(),
                 changed: times.map(|time| KeyAtTime { identity: 0, time }).collect(),
+                has_lost_row: true,
             }
         })
     }
@@ -70,6 +76,7 @@ impl OldInserts {
         let may_be_old = |row: usize| until_us.is_none_or(|until_us| table.history.is_archived(times[row], until_us));
         let changed = (0..rows.num_rows()).filter(|row| weights[*row] == -1 && may_be_old(*row));
         let mut found = Self { changed: changed.filter_map(key).collect(), ..Self::default() };
+        found.has_lost_row = deleted_unreadable(table, rows, &identities).into_iter().any(may_be_old);
         for AddedRow { row, replaced } in
             added_rows(table, rows, &identities).into_iter().filter(|added| may_be_old(added.row))
         {
@@ -88,6 +95,21 @@ impl OldInserts {
         }
         Ok(found)
     }
+}
+
+/// The unreadable rows that are taken back, and not replaced by the second half of an update.
+fn deleted_unreadable(table: &Table, rows: &RecordBatch, identities: &[u64]) -> Vec<usize> {
+    let weights = weights(rows).unwrap_or_default();
+    let mut gone =
+        Vec::from_iter((0..weights.len()).filter(|row| as_unreadable(weights[*row]).is_some_and(|it| it < 0)));
+    if !gone.is_empty() {
+        let positions = rows.column(table.columns.len() + 1).as_primitive::<Decimal128Type>().values();
+        // The children of one parent share a position.
+        let place = |row: usize, later: i128| (positions[row] + later, table.inherits().then(|| identities[row]));
+        let added: HashSet<_> = (0..weights.len()).filter(|row| weights[*row] > 0).map(|row| place(row, 0)).collect();
+        gone.retain(|row| !added.contains(&place(*row, 0)) && !added.contains(&place(*row, 1)));
+    }
+    gone
 }
 
 struct AddedRow {

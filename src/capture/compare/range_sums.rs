@@ -9,6 +9,7 @@ use arrow::error::ArrowError;
 use arrow::row::{RowConverter, Rows, SortField};
 use holdfast_model::rows::weights;
 use holdfast_model::schema::Table;
+use holdfast_model::unreadable::as_unreadable;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::compared_rows::ComparedSide;
@@ -55,8 +56,10 @@ impl RangeSums {
     pub fn add(&mut self, table: &Table, side: ComparedSide, rows: &RecordBatch) -> Result<(), ArrowError> {
         let (values, weights) = (row_bytes(rows, 0..table.columns.len())?, weights(rows).unwrap_or_default());
         for ((range, values), weight) in ranges_of(table, rows)?.into_iter().zip(values.iter()).zip(weights) {
-            let (sum, weight) = (&mut self.0[range], if side == ComparedSide::Database { *weight } else { -weight });
-            sum.count += weight;
+            // An unreadable row must not pass for a counted one with its placeholders.
+            let weight = as_unreadable(*weight).map_or(*weight, |weight| weight << 32);
+            let (sum, weight) = (&mut self.0[range], if side == ComparedSide::Database { weight } else { -weight });
+            sum.count = sum.count.wrapping_add(weight);
             sum.hash = sum.hash.wrapping_add(xxh3_64(values.as_ref()).wrapping_mul(weight.cast_unsigned()));
             sum.rows += 1;
         }

@@ -139,6 +139,13 @@ fn unreadable_values_are_compared_column_by_column() {
 }
 
 #[test]
+fn an_old_row_is_not_archived_while_the_database_has_it_with_an_unreadable_value() {
+    let keyed = table("key = ['id']\narchived_after_days = 30");
+    let counted = [((1, 1, 10, 0), 1), ((1, 2, 10, 5), 1)];
+    assert_eq!(listed(&between(&keyed, &[((1, 1, 10, 0), unreadable(1))], &counted)), [((1, 1, 10, 0), -1)]);
+}
+
+#[test]
 fn an_old_row_stays_unless_the_database_has_another_version_of_it() {
     let keyed = table("key = ['id']\narchived_after_days = 30");
     let counted = [((1, 1, 10, 5), 1), ((1, 2, 10, 5), 1), ((1, 3, 10, 5), 2), ((1, 4, 90, 5), 1)];

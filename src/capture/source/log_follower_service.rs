@@ -305,6 +305,10 @@ impl LogFollower {
         if found.doubted_before.is_some() || until_us.is_none() && !rows.is_empty() {
             self.suspect(parts, captured, SuspicionCause::OldInsert, found.doubted_before, place);
         }
+        if found.has_lost_row {
+            let before = until_us.and_then(|until_us| archived_before(table, until_us));
+            self.suspect(parts, captured, SuspicionCause::AmbiguousInsert, before, place);
+        }
         parts.known.suspicions(&table.name, |it| it.inserts.add(&found));
     }
 

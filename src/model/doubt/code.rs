@@ -100,7 +100,7 @@ codes! {
         "a row was inserted that may count as archived already, and the table is not verified yet",
         "Wait, or query later days. If it lasts, `holdfast verify` says why.";
     OldRowAmbiguous "old-row-ambiguous":
-        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed, or while holdfast could not follow its log",
+        "an old row may have been inserted in place of an archived one with another time or merchant, and both count; or a partition was changed just before or after it was detached; or an old row may have been written and purged while its table's columns changed, or while holdfast could not follow its log; or an unreadable row was purged",
         "Give such rows their archived key, time and merchant, run `holdfast verify`, and change them back. \
          Then, or if there are none, pause the purge and run `holdfast source NAME reread`.";
     LabelUnknown "label-unknown":

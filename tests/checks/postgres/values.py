@@ -367,6 +367,32 @@ def a_change_that_may_have_followed_a_detach_puts_archived_rows_in_doubt(shop: S
     shop.holdfast.command("source", "shop", "reread")
 
 
+def purged_unreadable(how: str, purge: str) -> None:
+    schema = f"""{BY_TIME} insert into orders values (901, 1, 'paid', 9, '2020-01-30');
+        alter table orders add fee numeric; update orders set fee = 'NaN' where id >= 900"""
+
+    @case(schema, f"an unreadable row that is purged by {how} puts the old days in doubt")
+    def steps(shop: Shop) -> None:
+        def has_only(code: str) -> bool:
+            return {gap["code"] for gap in shop.holdfast.query("select id from orders")["quality"]["missing"]} == {code}
+
+        shop.columns["fee"] = "decimal(12,2)"
+        shop.start()
+        with shop.killed():
+            shop.table_keys = "archived_after_days = 20"
+        shop.holdfast.until("the reading", lambda: shop.readings() and has_only("invalid-values"))
+        shop.run("update orders set fee = 1 where id = 900")
+        shop.db.sql(purge)
+        shop.holdfast.until("the doubt", lambda: shop.holdfast.run("verify") and has_only("old-row-ambiguous"))
+        old = shop.holdfast.query("select id, fee from orders where id >= 900")["rows"]
+        require(old == [[900, "1.00"]], f"the old rows are {old}")
+        shop.holdfast.end()
+
+
+purged_unreadable("a delete", "delete from orders where id >= 900")
+purged_unreadable("a drop", "drop table orders_old")
+
+
 def has_old_days_in_doubt(shop: Shop) -> None:
     """Recent days are exact. The operator then finds that the archived row is as it was, and accepts it."""
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use futures::future::BoxFuture;
 use holdfast_model::id::{PartitionId, SourceId};
 use holdfast_model::position::{Position, Span};
 use holdfast_model::rows::negated;
@@ -54,6 +55,11 @@ pub trait ChunkConsumer: Send {
     }
 
     fn take(&mut self, rows: ChunkRows) -> Work<'_, ()>;
+
+    /// The next chunk waits for this.
+    fn backlog(&mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
 
     /// Called between chunks. A later attempt can resume from this progress.
     fn save(&mut self, _progress: ChunkProgress) -> Work<'_, ()> {
@@ -295,6 +301,8 @@ impl<'a> ChunkedSnapshot<'a> {
             if self.rows > rows_before && self.next.as_ref().is_some_and(|next| may_stop(self.rows, next)) {
                 return Ok(self.next.clone());
             }
+            let backlog = self.consumer.backlog();
+            self.idle(backlog).await?;
         }
     }
 

@@ -10,6 +10,7 @@ mod changed_part_service;
 pub mod changed_settings;
 mod chunked_snapshot_service;
 mod counted_at_service;
+mod counting_pace_service;
 mod delivery_service;
 mod filling_service;
 mod fitness_service;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use holdfast_model::applied::{NewPart, Progress};
 use holdfast_model::position::{Position, Span};
 use holdfast_model::suspicion::SuspicionCause;
@@ -389,6 +390,10 @@ impl ChunkConsumer for PublishedChunks<'_> {
     fn take(&mut self, mut rows: ChunkRows) -> Work<'_, ()> {
         self.meter.add(&mut rows);
         Box::pin(async move { self.stream.publish(&rows.rows).await })
+    }
+
+    fn backlog(&mut self) -> BoxFuture<'static, ()> {
+        self.stream.backlog()
     }
 
     fn save(&mut self, progress: ChunkProgress) -> Work<'_, ()> {

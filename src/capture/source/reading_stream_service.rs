@@ -3,6 +3,7 @@
 //! Invariant: its spans leave no hole, and cover no position that it has not given out.
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use holdfast_model::applied::NewPart;
 use holdfast_model::id::{PartitionId, SourceId};
 use holdfast_model::position::{Position, Span};
@@ -10,6 +11,7 @@ use holdfast_rpc::counted_table::CountedTable;
 
 use super::archiving_time_service::archiving_time_us;
 use super::by_difference_service::{COUNTING_WAIT, progress};
+use super::counting_pace_service::CountingPace;
 use super::log_follower_service::batch_cutter;
 use super::parts_service::CaptureParts;
 use super::publishing_service::BatchPublisher;
@@ -31,6 +33,7 @@ pub struct ReadingStream {
     followed: Checkpoint,
     cutter: BatchCutter,
     publisher: BatchPublisher,
+    pace: CountingPace,
     /// The last position that was given out.
     last: Position,
 }
@@ -41,6 +44,7 @@ impl ReadingStream {
         Self {
             cutter: batch_cutter(parts, of, [(captured, from)].into_iter()),
             publisher: BatchPublisher::new(parts.mq.clone(), parts.settings.clone()),
+            pace: CountingPace::new(),
             parts: parts.clone(),
             captured: captured.clone(),
             followed: followed.clone(),
@@ -69,6 +73,7 @@ impl ReadingStream {
 
     /// Rows that have their positions, up to `to`.
     pub async fn publish_cut(&mut self, rows: Vec<PartitionBuffer>, to: Position) {
+        self.pace.note_published(rows.iter().map(|it| it.partition), self.last, to);
         self.last = to;
         let batches = self.cutter.cut(self.parts.clock.now_ms(), to, 0, vec![rows], false);
         self.publisher.publish_all(batches).await;
@@ -82,6 +87,14 @@ impl ReadingStream {
             .map(|(partition, rows)| difference::at_position(&self.captured.table, (*partition, rows), position));
         self.publish_cut(placed.collect::<Result<_, _>>()?, position).await;
         Ok(())
+    }
+
+    /// Ends once most of what it has published is counted.
+    pub fn backlog(&mut self) -> BoxFuture<'static, ()> {
+        match &self.parts.counted {
+            Some(counted) => self.pace.backlog(counted, &self.captured.table, self.cutter.source(0)),
+            None => Box::pin(async {}),
+        }
     }
 
     /// Waits until mq has all positions so far in each partition, and gives the last.

@@ -77,6 +77,12 @@ fn a_first_reading_goes_on_while_parts_of_its_table_are_dropped() {
 }
 
 #[test]
+fn a_first_reading_waits_for_partitions_that_are_behind() {
+    let run = |seed| ReadingRun::stall_counting(seed).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
+    assert_eq!(Vec::from_iter((0..30).filter_map(run).take(3)), [0; 3]);
+}
+
+#[test]
 fn i4_a_verification_and_a_new_reading_end_though_no_owner_lives_long_enough_to_compare_all_rows() {
     for fault in [ReadingFault::Verify, ReadingFault::Reread] {
         let run = |seed| ReadingRun::interrupt_comparison(seed, fault).unwrap_or_else(|it| panic!("seed {seed}: {it}"));

@@ -361,6 +361,35 @@ impl ReadingRun {
         })
     }
 
+    /// The partitions stop counting for four seconds of a first reading. Gives the orders that the database sends in the last two.
+    /// `None`: the reading has ended before, or needs one transaction.
+    pub fn stall_counting(seed: u64) -> Result<Option<u64>, String> {
+        block_on(async {
+            let mut run = Self::new(seed, None);
+            if run.counted.is_none() || run.connection.database().key.is_empty() {
+                return Ok(None);
+            }
+            run.connection.database().logs_old_rows = true;
+            run.start_owner();
+            while run.connection.database().sent_rows == 0 {
+                run.step()?;
+                tokio::time::sleep(Duration::from_millis(STEP_MS as u64)).await;
+            }
+            let mut sent = [0; 2];
+            for sent in &mut sent {
+                for _ in 0..2_000 / STEP_MS {
+                    run.connection.clock.advance(STEP_MS);
+                    tokio::time::sleep(Duration::from_millis(STEP_MS as u64)).await;
+                }
+                *sent = run.connection.database().sent_rows;
+            }
+            let has_more = sent[0] < run.connection.database().most_rows;
+            run.until_calm().await?;
+            run.kill_owners(0);
+            Ok(has_more.then_some(sent[1] - sent[0]))
+        })
+    }
+
     async fn verify_unlogged_row(&mut self) -> Result<(), String> {
         self.connection.database().insert_without_log();
         self.has_unlogged_row = true;

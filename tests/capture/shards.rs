@@ -158,10 +158,12 @@ async fn text_keys_are_read_in_chunks(kind: Kind, key: &str, shards: usize) {
         }
         let (table, some) =
             (format!("shop.orders_{}", round % shards), format!("crc32(order_id) % 31 = {}", round % 31));
-        setup.server.sql(&format!(
-            "update {table} set amount = amount + 1 where {some}; \
+        // The capture shares this thread, so it cannot end a pause of MySQL's writers meanwhile.
+        let written = setup.server.try_sql(&format!(
+            "set lock_wait_timeout = 1; update {table} set amount = amount + 1 where {some}; \
              update ignore {table} set order_id = reverse(upper(order_id)) where {some} limit 2"
         ));
+        assert!(written.as_ref().err().is_none_or(|error| error.contains("Lock wait timeout")), "{written:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let of_shard = |shard: usize| {

@@ -30,9 +30,12 @@ impl WritePause {
         let locked = |name: &TableName| format!("{}.{} read", quoted(&name.database), quoted(&name.table));
         let lock = format!("lock tables {}", tables.iter().map(locked).collect::<Vec<_>>().join(", "));
         let wait = settings.lock_wait.duration();
+        // If this process hangs or is cut off, the server ends the pause by itself. `end` then fails.
+        let idle_limit = format!("set session wait_timeout = {}", (settings.answer.duration() / 2).as_secs().max(1));
         let mut statement = lock.as_str();
         for _ in 0..TRIES {
             let mut conn = client.connect().await?;
+            client.ask(conn.query_drop(&idle_limit)).await?;
             let answer = tokio::time::timeout(wait, conn.query_drop(statement)).await;
             match answer {
                 Ok(Ok(())) => return Ok(Self(conn)),

@@ -42,7 +42,7 @@ fn without_whole_old_rows_the_merchant_must_be_in_the_message_key() {
     topic.send(&[envelope("d", json!({ "id": 1, "shop": 0, "amount": null, "at": null, "note": "new" }), Null)]);
     shop.lacks(
         UNREADABLE,
-        "offset 4: it does not say which 'shop' the row had; give the table `replica identity full`",
+        "offset 4: it does not say which 'shop' the row had; set keep_owners = true in [source.kafka], or give the table",
     );
     topic.send(&[update]);
     shop.lacks(UNREADABLE, "(2)");

@@ -282,7 +282,7 @@ impl TopicProgress {
         if let Some(UnreadableMessage { partition, offset, reason, .. }) = &self.unknown_owner {
             let what = format!(
                 "has changes that cannot be counted, first in partition {partition} at offset {offset}: {reason}. To count them, \
-                 {NEW_SNAPSHOT}. Plain and unwrapped messages mark no snapshot, so delete their topic first. `pass` leaves the rows as they are"
+                 {NEW_SNAPSHOT}. Plain and unwrapped messages mark no snapshot, so delete their topic first, if no other consumer needs it. `pass` leaves the rows as they are"
             );
             gaps.push((TopicGap::Unreadable, what));
         }

@@ -32,7 +32,7 @@ impl ChunkRows {
     pub fn below(mut self, until: &KeyComparison) -> Self {
         for (_, rows) in &mut self.rows {
             let below = until.rows_below(rows);
-            // A marked copy of a row was not fetched.
+            // Copies that mark unreadable values are among the rows, so this may be too low.
             self.fetched = self.fetched.saturating_sub((rows.num_rows() - below.num_rows()) as u64);
             *rows = below;
         }

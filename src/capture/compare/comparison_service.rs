@@ -286,11 +286,12 @@ impl TableComparison {
                     }
                 }
             }
-            let (table, file, unreadable) = (table.clone(), Arc::new(sorted), sides.unreadable.clone());
+            let unreadable = sides.unreadable.clone();
             // Only the number of such rows is known, so those that are gone may have been purged.
             let is_ambiguous =
                 table.history.archives() && unreadable.iter().any(|(part, count)| part.column().is_none() && count < 0);
-            Ok(PartitionDifference { table, file, groups, unreadable, archived, is_ambiguous })
+            let file = Arc::new(sorted);
+            Ok(PartitionDifference { table: table.clone(), file, groups, unreadable, archived, is_ambiguous })
         })
         .await
     }

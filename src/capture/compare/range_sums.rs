@@ -58,7 +58,8 @@ impl RangeSums {
         for ((range, values), weight) in ranges_of(table, rows)?.into_iter().zip(values.iter()).zip(weights) {
             // An unreadable row must not pass for a counted one with its placeholders.
             let weight = as_unreadable(*weight).map_or(*weight, |weight| weight << 32);
-            let (sum, weight) = (&mut self.0[range], if side == ComparedSide::Database { weight } else { -weight });
+            let weight = if side == ComparedSide::Database { weight } else { -weight };
+            let sum = &mut self.0[range];
             sum.count = sum.count.wrapping_add(weight);
             sum.hash = sum.hash.wrapping_add(xxh3_64(values.as_ref()).wrapping_mul(weight.cast_unsigned()));
             sum.rows += 1;

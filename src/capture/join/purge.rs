@@ -46,7 +46,8 @@ impl DeleteTimes {
     /// Of a table that others inherit from, once they have had its rows.
     pub fn spare(&self, table: &Table, cut: &mut Vec<PartitionBuffer>) {
         for part in cut.iter_mut().filter(|_| !self.0.is_empty()) {
-            let (times, weights) = (row_times(part.rows.column(table.time)), weights(&part.rows).unwrap_or_default());
+            let times = row_times(part.rows.column(table.time));
+            let weights = weights(&part.rows).unwrap_or_default();
             let counts = |(row, position): (usize, &i128)| {
                 Some(weights[row] != -1 || !self.archive(table, Position(*position as u128), times[row]))
             };
